@@ -13,7 +13,8 @@ namespace idempotency {
 
 /// Give it to StageOptions::observer. Failures still go to standard error.
 /// idempotency_events_total counts events by `action`, `event` (started, replayed, refused, stored, not_stored, retried, in_doubt, failed)
-/// and `status`. idempotency_claim_seconds is how long claims took, the wait for a first request included.
+/// and `status`. An event about an unknown outcome also has the label detail="outcome_unknown".
+/// idempotency_claim_seconds is how long claims took, the wait for a first request included.
 class PrometheusObserver : public Observer {
 public:
     /// @param registry must outlive the observer
@@ -31,11 +32,13 @@ public:
         static constexpr const char* names[] = {"started",    "replayed", "refused",  "stored",
                                                 "not_stored", "retried",  "in_doubt", "failed"};
         Observer::observe(event);
-        events_
-            .Add({{"action", std::string(event.action)},
-                  {"event", names[static_cast<int>(event.kind)]},
-                  {"status", std::to_string(event.status)}})
-            .Increment();
+        prometheus::Labels labels{{"action", std::string(event.action)},
+                                  {"event", names[static_cast<int>(event.kind)]},
+                                  {"status", std::to_string(event.status)}};
+        if (event.detail == Event::outcome_unknown) {
+            labels.emplace("detail", event.detail);
+        }
+        events_.Add(labels).Increment();
         if (event.claim_duration.count() > 0) {
             static const prometheus::Histogram::BucketBoundaries seconds{
                 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10};

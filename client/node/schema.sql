@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = 'b3a3a02fb3bd22b0d6bf175320c850ba30d2e1aa7213ca551e218fd3bd52d7ea';
+SET LOCAL idempotency_migrate.portable_hash = '180cdcdefd35f72728dbe3a043a218d646d0c19a691bd894fb53538eba8e0f23';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -2465,7 +2465,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
-'Converts an `Idempotency-Key` header to its key. Returns null if the header is invalid. '
+'Converts an `Idempotency-Key` header to its key. Returns null if the header is invalid under '
+'this session''s `key_format`, so use `idempotency_lookup` to find a request. '
 'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
 -- A key in the format text becomes a hash with the same UUID version as a step's key. A client

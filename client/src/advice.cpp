@@ -17,7 +17,7 @@ std::optional<std::string_view> advice_for(const http::Response& refusal, bool m
         return "a handler has failed or its process has died, so retries with its key get a 409 outcome_unknown. If"
                " the handler sends some status only before it has done anything, add that status to"
                " Operation::temporary_statuses, so that the retry runs. idempotency_unknown_outcomes() lists these"
-               " keys, and idempotency_release() frees one.";
+               " keys, and idempotency_resolve() or idempotency_release() settles one.";
     }
     if (is_unknown) {
         return "a request has failed after a write, so retries with its key get a 409 outcome_unknown. If that write"
@@ -37,6 +37,11 @@ std::optional<std::string_view> advice_for(const http::Response& refusal, bool m
         return R"(a key was refused because of its format. To accept any key, set the option key_format to "text".)";
     }
     return std::nullopt;
+}
+
+std::string code_of(const http::Response& refusal) {
+    const nlohmann::json problem = nlohmann::json::parse(refusal.body, nullptr, false);
+    return problem.is_object() ? problem.value("code", "") : "";
 }
 
 bool claims_success(const http::Response& response) {

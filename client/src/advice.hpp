@@ -2,6 +2,7 @@
 #pragma once
 
 #include <optional>
+#include <string>
 #include <string_view>
 
 #include "idempotency/http.hpp"
@@ -11,6 +12,9 @@ namespace idempotency {
 /// The advice for the log about this problem of idempotency_open or idempotency_close, if an option can prevent it.
 /// @param marks_first whether the key got its mark before the handler ran, and not with a write
 [[nodiscard]] std::optional<std::string_view> advice_for(const http::Response& refusal, bool marks_first);
+
+/// The member `code` of a problem document, or an empty string for any other response.
+[[nodiscard]] std::string code_of(const http::Response& refusal);
 
 /// Whether the response suggests that the handler has written something. A page with a form does not, because it
 /// usually asks the user to correct the input.

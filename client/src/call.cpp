@@ -127,25 +127,52 @@ void Call::report(Event::Kind kind, int status, std::string_view detail, Clock::
 }
 
 void Call::report_refusal(const http::Response& response, Clock::duration claim_duration) const {
-    const bool is_replay = response.headers.get("Idempotent-Replay").has_value();
-    report(is_replay ? Event::Kind::replayed : Event::Kind::refused, response.status, {}, claim_duration);
-    if (const auto advice = is_replay ? std::nullopt : advice_for(response, marks_first)) {
+    if (response.headers.get("Idempotent-Replay")) {
+        report(Event::Kind::replayed, response.status, {}, claim_duration);
+        return;
+    }
+    report(Event::Kind::refused, response.status, code_of(response), claim_duration);
+    if (const auto advice = advice_for(response, marks_first)) {
         warn(*advice);
     }
+}
+
+void Call::report_unknown_outcome(int status, const std::string& claim) const {
+    report(Event::Kind::failed, status, Event::outcome_unknown);
+    service->warn_each_time(operation.action,
+                            "the request failed after it may have written, so it has an unknown outcome. Retries are"
+                            " refused until you release or resolve it: " +
+                                store::name_of_key(claim) + " (correlation id " + correlation_id + ")");
 }
 
 void Call::warn(std::string_view text) const { service->warn(operation.action, text); }
 
 void Call::warn_of_lost_cookie(const http::Response& response) const {
-    if (actor.as_guest && operation.replay_cookies.empty() && response.headers.get("Set-Cookie")) {
-        warn(
-            "a response sets a cookie for a guest, and a retry does not get it. If the guest needs it, "
-            "name it in Operation::replay_cookies.");
+    if (const std::optional<std::string> name = store::dropped_cookie(operation, response)) {
+        service->warn(operation.action,
+                      "the handler has set a cookie, and a replay lacks the cookie \"" + *name +
+                          "\". If a retry needs it and it is no credential, list it in Operation::replay_cookies. A"
+                          " login belongs on a route without a key.",
+                      "dropped cookie");
     }
 }
 
 std::string Call::describe(const std::exception_ptr& exception) const {
     return log_text(exception, service->options.log_messages);
+}
+
+std::string Call::describe_failed_open(const std::exception_ptr& exception,
+                                       const store::Installation& installation) const {
+    try {
+        std::rethrow_exception(exception);
+    } catch (const Error& error) {
+        if (error.sqlstate() == "42501") {
+            return missing_grant(installation.role, reason_of(error, service->options.log_messages));
+        }
+        return describe(exception);
+    } catch (...) {
+        return describe(exception);
+    }
 }
 
 }  // namespace idempotency::protocol

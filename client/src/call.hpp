@@ -58,11 +58,16 @@ struct Call {
     /// Reports a response of idempotency_open or idempotency_close: a replay, or a problem with the key.
     void report_refusal(const http::Response& response, Clock::duration claim_duration) const;
     void warn(std::string_view text) const;
-    /// Warns if a stored response sets a guest's cookie that retries do not get, because the guest's basket may exist
-    /// only in that cookie.
+    /// Reports that a person has to settle the key of this claim, with a line for the log that leads to the key.
+    void report_unknown_outcome(int status, const std::string& claim) const;
+    /// Warns if a stored response sets a cookie that retries do not get, such as a session or a guest's basket.
     void warn_of_lost_cookie(const http::Response& response) const;
     /// An exception as the options allow it in the log.
     [[nodiscard]] std::string describe(const std::exception_ptr& exception) const;
+    /// The same for an exception from our own statement before the handler, where a missing privilege is a missing
+    /// grant.
+    [[nodiscard]] std::string describe_failed_open(const std::exception_ptr& exception,
+                                                   const store::Installation& installation) const;
 
     // NOLINTBEGIN(*-non-private-member-variables-in-classes): a record that an exchange fills and reads
     std::shared_ptr<Service::State> service;

@@ -8,9 +8,10 @@ namespace idempotency::detail {
 
 DeferredChecks find_deferred_checks(const std::function<protocol::Values(const std::string&)>& first_row) {
     // Look only in the schema of idempotency_open, because we run the SQL that idempotency_check_statement returns.
-    const protocol::Values found = first_row("SELECT name FROM (" + store::find_schema().sql + R"() AS found (name)
-        WHERE pg_catalog.has_function_privilege(
-          pg_catalog.to_regprocedure(name || '.idempotency_check_statement(boolean)'), 'EXECUTE'))");
+    const protocol::Values found = first_row("SELECT name FROM (" + store::find_schema().sql + R"()
+          AS found (name, refusal)
+        WHERE CASE WHEN refusal IS NULL THEN pg_catalog.has_function_privilege(
+          pg_catalog.to_regprocedure(name || '.idempotency_check_statement(boolean)'), 'EXECUTE') END)");
     if (found.empty()) {
         return {.are_needed = R"(EXISTS (
             SELECT FROM pg_catalog.pg_constraint

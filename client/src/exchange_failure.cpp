@@ -93,7 +93,10 @@ Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_tem
          .is_in_doubt = is_in_doubt || request->has_step_in_doubt,
          .is_keyed = request->key.has_value(),
          .may_have_effect = is_around_steps() || is_left_alone() || (run_ && !run_->seen.has_statement)});
-    request->report(Event::Kind::failed, problem.status, request->describe(exception));
+    const bool was_opening = then_ == &Machine::found_settings || then_ == &Machine::opened;
+    request->report(
+        Event::Kind::failed, problem.status,
+        was_opening ? request->describe_failed_open(exception, *installation_) : request->describe(exception));
     return respond(problem.to_response(request->correlation_id));
 }
 

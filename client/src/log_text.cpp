@@ -149,14 +149,25 @@ std::string joined(const std::string& text, const std::string& sentence) {
 }  // namespace
 
 std::string log_text(const Error& error, bool with_message) {
+    return joined(reason_of(error, with_message), remedy_for(error));
+}
+
+std::string reason_of(const Error& error, bool with_message) {
     const std::string& sqlstate = error.sqlstate();
     // With 08001 there was no connection, so the message cannot quote a value from a statement.
     if (with_message || sqlstate == "08001" || is_cut_off(error) || has_deleted_its_principal(error)) {
-        return joined(on_one_line(joined(sqlstate + ": " + error.what(), error.hint())), remedy_for(error));
+        return on_one_line(joined(sqlstate + ": " + error.what(), error.hint()));
     }
     const auto* const found = std::ranges::find(condition_names, sqlstate, [](const auto& one) { return one.first; });
     const std::string name = found != std::end(condition_names) ? ": " + std::string(found->second) : "";
-    return joined(sqlstate + name + how_to_see_more, remedy_for(error));
+    return sqlstate + name + how_to_see_more;
+}
+
+std::string missing_grant(const std::string& role, const std::string& reason) {
+    return joined(
+        reason, "The role " + role + " may not use pg_idempotency. Run as an administrator: GRANT idempotency_app TO " +
+                    role +
+                    "; If that role was created after the installation, install again, which grants its privileges.");
 }
 
 std::string log_text(const std::exception& error, bool with_message) {

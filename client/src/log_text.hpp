@@ -14,6 +14,13 @@ namespace idempotency {
 /// @param with_message logs that message
 [[nodiscard]] std::string log_text(const Error& error, bool with_message);
 
+/// The same without the advice on how to fix the error.
+[[nodiscard]] std::string reason_of(const Error& error, bool with_message);
+
+/// Says which grant a role lacks.
+/// @param role is quoted as an identifier
+[[nodiscard]] std::string missing_grant(const std::string& role, const std::string& reason);
+
 /// The type of the exception. Its message is left out by default, because a JSON library quotes the text that it could
 /// not read.
 /// @param with_message logs what() instead

@@ -76,13 +76,17 @@ void Service::State::report(const Event& event) const noexcept {
     tell(options.observer, [&](Observer& observer) { observer.observe(event); });
 }
 
-void Service::State::warn(const std::string& action, std::string_view text) {
+void Service::State::warn(const std::string& action, std::string_view text, std::string_view subject) {
     {
         const std::scoped_lock lock(mutex_);
-        if (!warnings_.emplace(action, text).second) {
+        if (!warnings_.emplace(action, subject.empty() ? text : subject).second) {
             return;
         }
     }
+    warn_each_time(action, text);
+}
+
+void Service::State::warn_each_time(std::string_view action, std::string_view text) const noexcept {
     tell(options.observer, [&](Observer& observer) { observer.warn(action, text); });
 }
 

@@ -26,8 +26,10 @@ struct Service::State {
     void remember(std::shared_ptr<const store::Installation> found);
 
     void report(const Event& event) const noexcept;
-    /// Passes a warning to the observer, once for each operation and text.
-    void warn(const std::string& action, std::string_view text);
+    /// Passes a warning to the observer, once for each operation and subject.
+    /// @param subject is needed only if the text varies
+    void warn(const std::string& action, std::string_view text, std::string_view subject = {});
+    void warn_each_time(std::string_view action, std::string_view text) const noexcept;
 
     // NOLINTBEGIN(*-non-private-member-variables-in-classes): these members do not need mutex_
     const std::string header;

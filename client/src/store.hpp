@@ -21,6 +21,7 @@ struct Installation {
     bool is_binary = false;                        ///< see protocol::Options
     std::chrono::milliseconds wait_limit{10'000};  ///< how long a concurrent retry waits for the first request
     std::string in_progress_url = "about:blank";   ///< the problem type of the 409 after that wait
+    std::string role = {};                         ///< who has found the functions, quoted; only for the log
 };
 
 /// The row of idempotency_open and idempotency_close.
@@ -35,7 +36,7 @@ struct Result {
 };
 
 [[nodiscard]] protocol::Query find_schema();
-/// @throws ProgramError if there is no row. Its message says how to install the functions.
+/// @throws ProgramError if there is no row, or the role may not use the schema. Its message says what to do.
 [[nodiscard]] Installation installation_in(const protocol::Values& row, bool is_binary);
 [[nodiscard]] protocol::Query read_settings(const Installation& installation);
 void add_settings(Installation& installation, const protocol::Values& row);
@@ -69,6 +70,12 @@ struct Marks {
 };
 
 [[nodiscard]] Marks marks_of(const Installation& installation, const std::string& claim);
+
+/// The principal and the key of a claim, as an operator passes them to idempotency_resolve. A guest's id is in neither.
+[[nodiscard]] std::string name_of_key(const std::string& claim);
+
+/// The name of the first cookie that the response sets, and that its replay does not.
+[[nodiscard]] std::optional<std::string> dropped_cookie(const Operation& operation, const http::Response& response);
 
 /// The facts for idempotency_close besides the response.
 struct Ending {

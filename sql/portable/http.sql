@@ -67,7 +67,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
-'Converts an `Idempotency-Key` header to its key. Returns null if the header is invalid. '
+'Converts an `Idempotency-Key` header to its key. Returns null if the header is invalid under '
+'this session''s `key_format`, so use `idempotency_lookup` to find a request. '
 'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
 -- A key in the format text becomes a hash with the same UUID version as a step's key. A client

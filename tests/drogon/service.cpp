@@ -11,6 +11,7 @@
 #include <drogon/RequestStream.h>
 #endif
 
+#include "../conformance/apps/cpp/event_lines.hpp"
 #include "../conformance/apps/cpp/script_bytes.hpp"
 
 namespace {
@@ -482,7 +483,7 @@ int main(int argc, char** argv) {
     add_routes_of_newest_drogon();
     set_exception_handler();
     const std::chrono::milliseconds deadline(std::stoi(argv[3]));
-    protect(Instance::usual, {.deadline = deadline});
+    protect(Instance::usual, {.observer = &event_lines, .deadline = deadline});
     protect(Instance::known_principals, {.deadline = deadline, .create_principals = false});
     protect(Instance::any_key, {.deadline = deadline, .atomic = false, .key_format = "text"});
     add_advices();

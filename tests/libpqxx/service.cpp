@@ -11,6 +11,7 @@
 #include <nlohmann/json.hpp>
 #include <thread>
 
+#include "../conformance/apps/cpp/event_lines.hpp"
 #include "../conformance/apps/cpp/script_bytes.hpp"
 #include "hooks.hpp"
 #include "pool.hpp"
@@ -468,7 +469,7 @@ int main(int, char** arguments) {
         }
         return early->is_open() ? early : nullptr;
     };
-    libpqxx::Options options;
+    libpqxx::Options options{.protocol = {.observer = &event_lines}};
     options.local_settings.emplace_back("app.tenant");
     const libpqxx::Database database(borrow, options);
     const libpqxx::Database known(borrow, {.protocol = {.create_principals = false}});

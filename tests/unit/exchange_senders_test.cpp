@@ -63,8 +63,12 @@ TEST_F(Guests, LogWarnsOfACookieThatARetryDoesNotGet) {
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("Operation::replay_cookies")));
 }
 
-TEST_F(Guests, LogIsSilentForAUserAndWithTheRule) {
+TEST_F(Guests, LogWarnsOfTheCookieOfAUserToo) {
     stores_a_cookie(user);
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr(R"(lacks the cookie "basket")")));
+}
+
+TEST_F(Guests, LogIsSilentWithTheRule) {
     operation.replay_cookies = {"basket"};
     stores_a_cookie(Actor::guest("a"));
     EXPECT_THAT(log.warnings, ElementsAre());

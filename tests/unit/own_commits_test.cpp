@@ -122,6 +122,16 @@ TEST_F(OwnCommits, RedirectWithoutAWriteWarnsAlthoughItIsNotStored) {
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("without a write")));
 }
 
+TEST_F(OwnCommits, MarkedKeyThatCannotBeClosedIsAnUnknownOutcome) {
+    claims();
+    attempt->note_mark();
+    handles(201);
+    EXPECT_EQ(fails("XX000"), "close");
+    EXPECT_EQ(fails("XX000"), "respond 201");
+    EXPECT_THAT(log.details, HasSubstr("outcome_unknown"));
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("principal_id " + user.principal_id->to_string())));
+}
+
 TEST_F(OwnCommits, CloseLearnsOfACommittedMark) {
     claims();
     handles(201);
@@ -233,8 +243,9 @@ TEST_F(OwnCommits, OtherEndsAfterADatabaseErrorNeedNoWarning) {
     ends_after("23505", 409, "stored");
     ends_after("25P03", 409, "stored");  // a time limit, which the server does not call temporary
     ends_after("40001", 201, "stored");
-    ends_after("40001", 503, "send");
     EXPECT_THAT(log.warnings, ElementsAre());
+    ends_after("40001", 503, "send");
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("unknown outcome")));
 }
 
 TEST_F(OwnCommits, UnknownOutcomeLogsItsRemediesOnceAndTheMildestFirst) {

@@ -16,13 +16,16 @@ struct Event {
     enum class Kind {
         started,     ///< the key is new: the handler runs
         replayed,    ///< a retry got the stored response
-        refused,     ///< 400, 401, 409 or 422 because of the key
+        refused,     ///< 400, 401, 409 or 422 because of the key; `detail` is the problem's code
         stored,      ///< the response was stored and committed
         not_stored,  ///< the response is not final: the next request with the key runs
         retried,     ///< the attempt failed with `detail`, an SQLSTATE, and a new one begins
         in_doubt,    ///< the connection was lost during COMMIT
-        failed,      ///< the client got 500 or 503 because of `detail`
+        failed,      ///< the client got 500 or 503 because of `detail`, or an outcome has become unknown
     };
+
+    /// The `detail` of `failed` when a request leaves a key that a person has to settle, and of `refused` for its retries.
+    static constexpr std::string_view outcome_unknown = "outcome_unknown";
 
     Kind kind;
     std::string_view action;                       ///< of the operation
@@ -39,7 +42,7 @@ public:
 
     /// Writes failures to standard error, one line each. Override it to log in your own way.
     virtual void observe(const Event& event) {
-        if (event.kind == Event::Kind::failed) {
+        if (event.kind == Event::Kind::failed && event.detail != Event::outcome_unknown) {  // warn() gets that line
             std::fprintf(stderr, "%.*s: %.*s (correlation id %.*s)\n", static_cast<int>(event.action.size()),
                          event.action.data(), static_cast<int>(event.detail.size()), event.detail.data(),
                          static_cast<int>(event.correlation_id.size()), event.correlation_id.data());
@@ -47,6 +50,7 @@ public:
     }
 
     /// Gets a fault in the application that does not stop a request, once per operation. Writes it to standard error.
+    /// Also gets each unknown outcome, with the principal and the key that idempotency_resolve takes.
     /// @param text says what to change
     virtual void warn(std::string_view action, std::string_view text) {
         std::fprintf(stderr, "%.*s: %.*s\n", static_cast<int>(action.size()), action.data(),

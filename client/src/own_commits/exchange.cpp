@@ -238,20 +238,37 @@ Next Exchange::Machine::closed() {
     if (result.next == "watch") {  // a thread of the handler can still write
         attempt_->stop_watching_after(takeover_time_);
         if (result.status) {
-            return refuse(store::response_in(std::move(result)));
+            http::Response refusal = store::response_in(std::move(result));
+            if (code_of(refusal) == Event::outcome_unknown) {
+                call_.report_unknown_outcome(refusal.status, claim_);
+            }
+            return refuse(std::move(refusal));
         }
     } else {
         attempt_->stop_watching_after({});
         hooks_ = outcome_.has_hooks ? Hooks::due : Hooks::dropped;
         warn_of_unseen_effect();
     }
+    const int status = outcome_.response.status;
+    call_.report(is_stored ? Event::Kind::stored : Event::Kind::not_stored, status);
     if (is_stored) {
         warn_of_stored_error();
+        if (!outcome_.is_secret) {
+            call_.warn_of_lost_cookie(outcome_.response);
+        }
         store::apply(std::move(result), outcome_.response);
-        call_.warn_of_lost_cookie(outcome_.response);
+    } else if (has_failed_after_mark(result)) {
+        call_.report_unknown_outcome(status, claim_);
     }
-    call_.report(is_stored ? Event::Kind::stored : Event::Kind::not_stored, outcome_.response.status);
     return respond(std::move(outcome_.response));
+}
+
+/// Whether retries get outcome_unknown after this reply of idempotency_close. It says send only if the key has a mark,
+/// but watch if the mark was lost.
+bool Exchange::Machine::has_failed_after_mark(const store::Result& closed) const {
+    const int status = outcome_.response.status;
+    const bool frees_key = !outcome_.has_run || store::is_temporary(operation_, status);
+    return status >= 500 && !frees_key && (closed.next == "send" || attempt_->notes().has_mark);
 }
 
 /// Warns of a success without a mark. If the handler had an effect, the driver has not seen it, and so cannot keep a

@@ -57,6 +57,7 @@ private:
     Next closed();
     Next refuse(http::Response response);
     Next respond(http::Response response);
+    [[nodiscard]] bool has_failed_after_mark(const store::Result& closed) const;
     void warn_of_unseen_effect() const;
     void warn_of_stored_error() const;
 

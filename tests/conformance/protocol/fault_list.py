@@ -37,6 +37,10 @@ RUN_AGAIN_AFTER_IDLING = ("idle_limit.total_seconds() or math.inf", "math.inf")
 # The library knows only the limit for idling.
 RUN_SLOW_HANDLER_AGAIN = ("LONG_ATTEMPT_SECONDS = 1", "LONG_ATTEMPT_SECONDS = math.inf")
 
+REFUSE_WITHOUT_A_CODE = ("response.status, code_of(response))", "response.status)")
+HIDE_UNKNOWN_OUTCOME = ("if is_unknown:", "if False:")
+HIDE_FAILURE = ('report("failed", 503', 'report("not_stored", 503')
+
 # Close does not learn of the errors that the handler has caught.
 HIDE_SQLSTATES = ('"sqlstates": watcher.sqlstates', '"sqlstates": []')
 
@@ -480,7 +484,7 @@ FAULTS = [
     Fault("retry_gets_only_the_named_cookies", "        **cookies,\n", ""),
     Fault(
         "own_retry_gets_only_the_named_cookies",
-        'cookie.split("=")[0].strip() in route.replay_cookies',
+        "name_of(cookie) in route.replay_cookies",
         "cookie.startswith(route.replay_cookies)",
     ),
     Fault("other_cookies_stay_out_of_the_database", ' if n.lower() != "set-cookie"}', "}"),
@@ -563,4 +567,28 @@ FAULTS = [
         'takeover."""',
     ),
     Fault("own_hook_is_dropped_after_a_lost_commit", "if watcher.has_marked:", "if False:"),
+    # Events, and the log of a failure
+    Fault("event_names_a_request_in_progress", *REFUSE_WITHOUT_A_CODE),
+    Fault("own_event_names_a_request_in_progress", *REFUSE_WITHOUT_A_CODE),
+    Fault("event_names_a_reused_key", *REFUSE_WITHOUT_A_CODE),
+    Fault("own_event_names_a_reused_key", *REFUSE_WITHOUT_A_CODE),
+    Fault("own_exception_after_the_mark_is_an_event_before_any_retry", *HIDE_UNKNOWN_OUTCOME),
+    Fault("own_5xx_after_the_mark_is_an_event_and_so_is_its_retry", ">= 500 and", "== 500 and"),
+    Fault("own_lost_mark_is_an_event", *HIDE_UNKNOWN_OUTCOME),
+    Fault("own_failure_whose_retry_runs_is_no_unknown_outcome", ' and "temporary" not in told', ""),
+    Fault("conflict_in_each_attempt_is_one_failed_event", *HIDE_FAILURE),
+    Fault("500_of_the_library_is_one_failed_event", *HIDE_FAILURE),
+    Fault("503_of_the_library_is_one_failed_event", *HIDE_FAILURE),
+    Fault("own_500_of_the_library_is_one_failed_event", *HIDE_FAILURE),
+    Fault("own_503_of_the_library_is_one_failed_event", *HIDE_FAILURE),
+    Fault("missing_grant_is_a_failed_event", *HIDE_FAILURE),
+    Fault("own_missing_grant_is_a_failed_event", *HIDE_FAILURE),
+    Fault("missing_grant_is_logged_with_its_role", '== "42501"', '== ""'),
+    Fault("own_missing_grant_is_logged_with_its_role", '== "42501"', '== ""'),
+    Fault("own_each_failure_after_the_mark_is_logged_with_its_key", *HIDE_UNKNOWN_OUTCOME),
+    Fault("own_line_about_a_case_names_its_user", 'if request["tenant"]:', "if False:"),
+    Fault("own_line_about_a_case_lacks_the_id_of_its_guest", 'if request["guest"]', "if False"),
+    Fault("cookie_that_a_replay_drops_is_logged", "if dropped:", "if False:"),
+    Fault("own_cookie_that_a_replay_drops_is_logged", "map(name_of, cookies_of", "(cookies_of"),
+    Fault("cookie_that_is_replayed_is_not_logged", " if name not in route.replay_cookies", ""),
 ]

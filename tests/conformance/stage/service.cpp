@@ -14,6 +14,7 @@
 #include <set>
 #include <thread>
 
+#include "../apps/cpp/event_lines.hpp"
 #include "../apps/cpp/script_bytes.hpp"
 
 namespace {
@@ -288,11 +289,12 @@ int main(int count, char** arguments) {
 
     const PoolOptions options{.lock_timeout = std::chrono::seconds(2), .transaction_pooler = is_set("POOLER")};
     Pool pool(arguments[1], 4, options);
-    const Stage for_anybody(pool, {.log_messages = true, .create_principals = true});
-    const Stage for_known(pool, {.log_messages = true});
-    const Stage for_any_key(pool, {.log_messages = true, .create_principals = true, .key_format = "text"});
+    const Stage for_anybody(pool, {.observer = &event_lines, .log_messages = true, .create_principals = true});
+    const Stage for_known(pool, {.observer = &event_lines, .log_messages = true});
+    const Stage for_any_key(
+        pool, {.observer = &event_lines, .log_messages = true, .create_principals = true, .key_format = "text"});
     Pool for_keys(arguments[1], 2, options);  // AtMostOnce has a pool beside that of the application
-    const AtMostOnce once = at_most_once_on(for_keys, {.log_messages = true});
+    const AtMostOnce once = at_most_once_on(for_keys, {.log_messages = true, .observer = &event_lines});
     const AtMostOnce once_for_any_key = at_most_once_on(for_keys, {.key_format = "text", .log_messages = true});
     httplib::Server server;
     HttplibAdapter::configure(server, 64);

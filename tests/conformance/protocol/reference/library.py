@@ -10,7 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+import advice
 from decisions import is_unavailable
+from events import report, report_refusal
 from messages import Request, Response, Route
 from messages import committed_response, problem, request_members, response_members, response_of
 from own_commits import OwnCommits
@@ -96,6 +98,9 @@ class Library:
             return self._in_turn(members, route, handler)
         except Exception as error:
             logging.exception("%s has failed", route.action)
+            if getattr(error, "sqlstate", None) == "42501":
+                logging.error("it may need: GRANT idempotency_app TO %s;", self.store.role)
+            report("failed", 503 if is_unavailable(error) else 500, type(error).__name__)
             if is_unavailable(error):
                 return problem(503, "service_unavailable")
             return problem(500, "internal_error")
@@ -113,7 +118,7 @@ class Library:
         with self._turns_lock:
             turn = self._turns.setdefault(name, Turn(threading.Lock()))
         if not turn.lock.acquire(timeout=self.store.wait_timeout):
-            return problem(409, "request_in_progress")
+            return report_refusal(problem(409, "request_in_progress"))
         try:
             if route.has_steps:
                 return self._in_steps(request, route, handler)
@@ -124,7 +129,7 @@ class Library:
     def _in_steps(self, request: Members, route: Route, handler: Handler) -> Response:
         opened = KeyedTransaction(self.store, request, None).run()
         if opened.next == "send":
-            return response_of(opened)
+            return report_refusal(response_of(opened))
         steps = Steps(self.store, request)
         try:
             response = handler(steps)
@@ -147,5 +152,7 @@ class Library:
 
         reply = KeyedTransaction(self.store, request, work).run()
         if reply.next == "commit":
+            report("stored", responses[-1].status)
+            advice.advise_on_cookies(route, responses[-1])
             return committed_response(responses[-1], reply)
-        return responses[-1] if reply.status is None else response_of(reply)
+        return responses[-1] if reply.status is None else report_refusal(response_of(reply))

@@ -144,12 +144,20 @@ def request_members(request: Request, route: Route) -> Members:
     }
 
 
-def named_cookies(response: Response, route: Route) -> list[str]:
+def cookies_of(response: Response) -> list[str]:
     cookies: list[str] = []
     for name, values in response.headers.items():
         if name.lower() == "set-cookie":
             cookies += [values] if isinstance(values, str) else values
-    return [cookie for cookie in cookies if cookie.split("=")[0].strip() in route.replay_cookies]
+    return cookies
+
+
+def name_of(cookie: str) -> str:
+    return cookie.split("=")[0].strip()
+
+
+def named_cookies(response: Response, route: Route) -> list[str]:
+    return [cookie for cookie in cookies_of(response) if name_of(cookie) in route.replay_cookies]
 
 
 def response_members(response: Response, route: Route) -> tuple[Members, bytes | None]:

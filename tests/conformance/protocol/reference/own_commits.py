@@ -8,6 +8,7 @@ from typing import TypeVar
 
 import advice
 from decisions import MAX_ATTEMPTS, Exhausted, is_unavailable, runs_again
+from events import code_of, report, report_refusal
 from messages import Response, Route, committed_response, problem, response_members, response_of
 from pool import Pool
 from session import Hook, Session, run_hooks
@@ -30,7 +31,7 @@ class OwnCommits:
         if opened.next != "run":
             if opened.status == 409 and b'"outcome_unknown"' in (opened.body or b""):
                 advice.advise(self._route.action, advice.UNKNOWN_OUTCOME)
-            return response_of(opened)
+            return report_refusal(response_of(opened))
         assert opened.claim is not None
         watcher = Watcher(self._store, opened.claim)
         session = Session(Pool(self._store, watcher.send), opened.claim, watcher.mark_first)
@@ -90,6 +91,7 @@ class OwnCommits:
             members |= {"marked": True, "single_commit": watcher.is_single_commit}
         with self._store.connection() as connection:
             closed = self._store.close(connection, claim, members, body)
+        self._report(claim, members, response, closed)
         if closed.next == "watch":
             watcher.stop(after_seconds=claim["takeover_seconds"])
             return response if closed.status is None else response_of(closed)
@@ -101,6 +103,20 @@ class OwnCommits:
         watcher.stop()
         run_hooks(hooks)
         return committed_response(response, closed) if closed.next == "stored" else response
+
+    def _report(self, claim: Members, told: Members, response: Response, closed: Reply) -> None:
+        report("stored" if closed.next == "stored" else "not_stored", response.status)
+        if closed.next == "stored":
+            advice.advise_on_cookies(self._route, response)
+            return
+        if closed.status:
+            is_unknown = code_of(response_of(closed)) == "outcome_unknown"
+        else:
+            has_effect = closed.next == "send" or told.get("marked") and not told["single_commit"]
+            is_unknown = response.status >= 500 and "temporary" not in told and has_effect
+        if is_unknown:
+            report("failed", closed.status or response.status, "outcome_unknown")
+            advice.log_case(self._request, claim)
 
 
 def _with_attempts(call: Callable[[], Result]) -> Result:

@@ -18,10 +18,10 @@ Slots = queue.LifoQueue[Connection | None]  # None stands for one that is not co
 # The member of a request with the older fingerprints that are sent only after a refusal.
 HELD_BACK = "held_back"
 FIND_SCHEMA = """
-SELECT pronamespace::regnamespace AS schema
-FROM pg_catalog.pg_proc
-WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamespace, 'USAGE')
-ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
+SELECT pronamespace::regnamespace AS schema, is_usable, quote_ident(current_user) AS role
+FROM pg_catalog.pg_proc, pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable
+WHERE proname = 'idempotency_open'
+ORDER BY is_usable DESC, pg_catalog.pg_function_is_visible(oid) DESC,
   pronamespace::regnamespace::text = 'idempotency' DESC
 LIMIT 1"""
 
@@ -71,7 +71,10 @@ class Store:
             found = connection.execute(FIND_SCHEMA).fetchone()
             if found is None:
                 raise RuntimeError("install or update pg_idempotency: see docs/upgrading.md")
-            self._prefix = f"{found[0]}."
+            schema, is_usable, self.role = found
+            if not is_usable:
+                raise RuntimeError(f"run: GRANT idempotency_app TO {self.role};")
+            self._prefix = f"{schema}."
             setting = f"{self._prefix}idempotency_setting('wait_timeout')::interval"
             lock_timeout = "nullif(current_setting('lock_timeout')::interval, '0')"
             query = f"SELECT coalesce({lock_timeout}, {setting})"

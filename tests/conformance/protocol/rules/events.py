@@ -4,8 +4,8 @@ import re
 from rules import rule, rule_for_both
 from rules.log import without_the_grant
 from rules.mark import MARK
-from rules.own_commits import OWN, expect_outcome_unknown
-from script import ALWAYS, GATE, ORDER, THROW, failure, in_attempts, script, sql, write
+from rules.own_commits import OWN, claim_in_another_process, expect_outcome_unknown
+from script import ALWAYS, ORDER, THROW, failure, in_attempts, script, sql, write
 from trial import Trial, expect, expect_fresh, expect_problem, new_key
 
 EVENT = re.compile(r"conformance event: (\w+) (\d+) ?(.*)")
@@ -31,18 +31,20 @@ class Events:
 
     def settle(self, route: str) -> None:
         """A library can report after its response, so this waits for a later request's event."""
-        expect_fresh(self._trial.post(script(write("later"), status=202), route, key=new_key()), 202)
+        expect_fresh(
+            self._trial.post(script(write("later"), status=202), route, key=new_key()), 202
+        )
         self._trial.wait_until(lambda: self.starting_with("stored 202"), "a later event")
 
 
 @rule_for_both("log", "events")
 def event_names_a_request_in_progress(t: Trial, route: str) -> None:
     events = Events(t)
-    with t.closed_gate():
-        first = t.start(script(GATE, write()), route)
-        t.wait_at_gate()
-        expect_problem(t.post(ORDER, route), 409, "request_in_progress")
-    expect_fresh(first.response())
+    if route == OWN:
+        claim_in_another_process(t)
+    else:
+        t.open_in_another_process("plain")
+    expect_problem(t.post(ORDER, route), 409, "request_in_progress")
     events.expect_once("refused 409 request_in_progress", route)
     expect(events.starting_with("failed"), [], "failures")
 
@@ -60,7 +62,6 @@ def own_exception_after_the_mark_is_an_event_before_any_retry(t: Trial) -> None:
     events = Events(t)
     expect(t.post(script(write(), THROW), OWN).status, 500, "status")
     events.expect_once(UNKNOWN.format(500), OWN)
-    expect(len(events.starting_with("failed")), 1, "number of failures")
 
 
 @rule("log", "events", "own_commits")

@@ -179,5 +179,7 @@ def missing_grant_is_logged_with_its_role(t: Trial, route: str) -> None:
     with without_the_grant(t, route) as role:
         expect(t.post(ORDER, route).status, 500, "status")
     grant = f"GRANT idempotency_app TO {role}"
-    t.wait_until(lambda: grant in "\n".join(t.log_lines()[earlier_lines:]), f'a line with "{grant}"')
+    t.wait_until(
+        lambda: grant in "\n".join(t.log_lines()[earlier_lines:]), f'a line with "{grant}"'
+    )
     expect_fresh(t.post(ORDER, route))
