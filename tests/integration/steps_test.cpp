@@ -153,7 +153,7 @@ TEST_F(Steps, RefuseAnotherBodyBeforeTheCharge) {
     bank.while_it_thinks = expect_refused;
     EXPECT_EQ(send(request(key), paying()).status, 201);
     expect_refused();
-    EXPECT_THAT(observer.events(), ::testing::Contains("refused 422").Times(2));
+    EXPECT_THAT(observer.events(), ::testing::Contains("refused 422 idempotency_key_reuse").Times(2));
 }
 
 TEST_F(Steps, StoreNoFailureOfAProvider) {
