@@ -24,11 +24,16 @@ def install(connection: Any, schema: str = SCHEMA) -> None:
     functions in PL/pgSQL. An existing installation is updated, and stays in its schema. It runs in
     your transaction, or commits one of its own. A warning of the server becomes a RuntimeWarning.
     On another database than PostgreSQL it does nothing, so the same migration can run on SQLite.
+    With alembic upgrade --sql, it adds one statement to the script.
     """
+    if type(connection).__name__ == "MockConnection":  # it only prints the statements
+        if connection.dialect.name == "postgresql":
+            connection.execute(_verbatim(_as_one_statement(script(schema))))
+        return
     if not hasattr(connection, "exec_driver_sql") or hasattr(connection, "run_sync"):
         raise TypeError(
-            "install() needs an SQLAlchemy Connection, such as op.get_bind(). Alembic has none "
-            "with --sql. For an AsyncConnection, await connection.run_sync(install)."
+            "install() needs an SQLAlchemy Connection, such as op.get_bind(). "
+            "For an AsyncConnection, await connection.run_sync(install)."
         )
     if connection.dialect.name != "postgresql":
         return
@@ -84,6 +89,23 @@ def showing_warnings(native: Any) -> Iterator[None]:
     for text in texts:
         if not text.startswith(LOWER_SEVERITIES):
             warnings.warn(f"pg_idempotency: {text.strip()}", RuntimeWarning)
+
+
+def _as_one_statement(statements: str) -> str:
+    """psql sends each statement by itself, and the script of Alembic may have no transaction."""
+    return f"DO $idempotency$ BEGIN EXECUTE $install$\n{statements}$install$; END $idempotency$"
+
+
+def _verbatim(statement: str) -> object:
+    """text() would take a colon for a parameter, and double each percent sign."""
+    from sqlalchemy.ext.compiler import compiles
+    from sqlalchemy.schema import DDLElement
+
+    class Verbatim(DDLElement):  # type: ignore[misc]
+        """A statement that compiles to its own text."""
+
+    compiles(Verbatim)(lambda *arguments, **options: statement)
+    return Verbatim()
 
 
 def _run_with_asyncpg(connection: Any, statements: str) -> None:

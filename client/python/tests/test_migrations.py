@@ -1,5 +1,6 @@
 """The schema comes with the migrations of Alembic and Django."""
 import asyncio
+import io
 import itertools
 import os
 import pathlib
@@ -8,6 +9,8 @@ import subprocess
 import sys
 import zipfile
 
+import alembic.command
+import alembic.config
 import django.test
 import manual
 import pytest
@@ -141,10 +144,47 @@ def test_usual_installation_and_update_give_no_warning(database):
             upgrade(connection)
 
 
-def test_offline_mode_of_alembic_is_refused():
-    context = MigrationContext.configure(dialect_name="postgresql", opts={"as_sql": True})
-    with pytest.raises(TypeError, match="--sql"):
-        pg_idempotency.install(Operations(context).get_bind())
+ENV = """
+from alembic import context
+context.configure(url="{url}", literal_binds=True, {options})
+with context.begin_transaction():
+    context.run_migrations()
+"""
+
+
+def offline_script(folder, url, options=""):
+    """The output of alembic upgrade --sql for the revision that the README shows."""
+    (folder / "versions").mkdir()
+    ids = "revision, down_revision = 'first', None"
+    (folder / "versions/first.py").write_text(f"{manual.example('alembic-revision')}\n{ids}\n")
+    (folder / "env.py").write_text(ENV.format(url=url, options=options))
+    config = alembic.config.Config(output_buffer=io.StringIO())
+    config.set_main_option("script_location", str(folder))
+    alembic.command.upgrade(config, "head", sql=True)
+    return config.output_buffer.getvalue()
+
+
+@pytest.mark.parametrize("is_superuser", [True, False])
+@pytest.mark.parametrize(
+    "options", ["", "dialect_opts={'paramstyle': 'named'}", "transactional_ddl=False"]
+)
+def test_offline_script_of_alembic_installs(database, start, tmp_path, options, is_superuser):
+    sql(f"CREATE ROLE {database} LOGIN CREATEROLE; ALTER DATABASE {database} OWNER TO {database}")
+    user = "postgres" if is_superuser else database
+    psql = ["psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-U", user, "-d", database]
+    subprocess.run(psql, input=offline_script(tmp_path, URL, options), text=True, check=True)
+    assert sql("SELECT version_num FROM alembic_version", database=database) == ["first"]
+    service, key = start("flask", engine_options={"url": f"{URL}/{database}"}), new_key()
+    service.handle(lambda context: None)
+    assert [service.post(key).is_replay for _ in range(2)] == [False, True]
+
+
+def test_offline_script_has_the_installation_unchanged(tmp_path):
+    assert pg_idempotency.installation.script("idempotency") in offline_script(tmp_path, URL)
+
+
+def test_offline_script_for_another_database_system_has_nothing_of_ours(tmp_path):
+    assert "idempotency" not in offline_script(tmp_path, "sqlite://")
 
 
 @pytest.fixture
