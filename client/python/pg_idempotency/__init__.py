@@ -19,6 +19,8 @@ class Event(NamedTuple):
     """One thing that happened to a request, for metrics. It never contains a key or a body.
 
     kind: started, replayed, refused, stored, not_stored, retried, in_doubt or failed.
+    detail: for refused, the code of the problem. For failed, the reason, which is exactly
+    outcome_unknown if retries are refused until somebody releases or resolves the key.
     """
 
     kind: str

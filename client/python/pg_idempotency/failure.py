@@ -20,6 +20,21 @@ class Doomed(RuntimeError):
     """
 
 
+class MissingGrant(Doomed):
+    """PostgreSQL has refused one of our statements to the role of the service."""
+
+    def __init__(self, role: str, message: str) -> None:
+        super().__init__(role, message)
+        self.role, self.message = role, message
+
+    def __str__(self) -> str:
+        return (
+            f"The role {self.role} may not use pg_idempotency ({self.message}). Run as an "
+            f"administrator: GRANT idempotency_app TO {self.role}; If that role was created after "
+            "the installation, install again, which grants its privileges."
+        )
+
+
 class DatabaseFailure(Exception):
     """An error of a driver or an ORM, with the facts that decide about another attempt."""
 
@@ -48,6 +63,20 @@ def sqlstate_of(error: BaseException) -> str | None:
         if sqlstate:
             return str(sqlstate)
     return None
+
+
+def message_of(error: BaseException) -> str:
+    """The first line of the driver's error. An ORM adds the statement and its parameters."""
+    *_, original = _causes_of(error)
+    return str(original).partition("\n")[0]
+
+
+def reason_of(error: BaseException) -> str:
+    """The detail of an event, which must have neither a key nor a body."""
+    if isinstance(error, Doomed):
+        return str(error).partition("\n")[0]
+    sqlstate = sqlstate_of(error)
+    return f"{sqlstate}: {message_of(error)}" if sqlstate else type(error).__name__
 
 
 def looks_lost(error: BaseException) -> bool:

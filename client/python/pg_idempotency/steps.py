@@ -72,12 +72,16 @@ class Steps(Generic[R]):
     async def run(self, name: str, function: Callable[[], object], runner: Runner) -> object:
         self._admit(name)
         log = self._log.for_step(name)
+        errors_of_function: list[Exception] = []
 
         async def operation(attempt: Attempt[bytes]) -> Facts:
             token = _running.set((self, attempt))
             try:
                 with self._handling.unless_timed_out(), self._handling.collecting(attempt.hooks):
                     attempt.result = json.dumps(await runner.call_step(function)).encode()
+            except Exception as error:
+                errors_of_function.append(error)
+                raise
             finally:
                 _running.reset(token)
             return Facts({}, attempt.result)
@@ -97,6 +101,10 @@ class Steps(Generic[R]):
             raise self._stop(log, unavailable(log, error)) from error
         except Doomed as doom:
             self._doom = self._doom or doom
+            raise
+        except Exception as error:
+            if error not in errors_of_function:
+                log.note_error_for_handler(error)
             raise
         finally:
             self._release_connection()
@@ -136,7 +144,7 @@ class Steps(Generic[R]):
     async def _result_of(self, outcome: Outcome[bytes], runner: Runner, log: RequestLog) -> object:
         reply, attempt = outcome.reply, outcome.attempt
         if reply.next == "send":
-            log.report("refused", reply.status)
+            log.report("refused", reply.status, reply.problem_code)
             raise self._stop(log, response_in(reply))
         self._has_effect = True
         outer = self._running_attempt()

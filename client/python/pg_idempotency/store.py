@@ -9,19 +9,22 @@ from typing import Any, Callable, Dict, Iterator, Mapping, Sequence
 
 from pg_idempotency._old_paths import keep_old_names
 from pg_idempotency._quoting import literal
-from pg_idempotency.failure import Doomed, sqlstate_of
+from pg_idempotency.failure import Doomed, MissingGrant, message_of, sqlstate_of
 
 Members = Dict[str, Any]
 # Runs a statement with parameters such as :name, and returns its rows.
 Query = Callable[[str, Mapping[str, object]], Sequence[Sequence[Any]]]
 
 FIND_SCHEMA = """
-SELECT CAST(CAST(pronamespace AS pg_catalog.regnamespace) AS text) AS schema
+SELECT CAST(CAST(pronamespace AS pg_catalog.regnamespace) AS text) AS schema,
+  pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable,
+  pg_catalog.quote_ident(current_user)
 FROM pg_catalog.pg_proc
-WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamespace, 'USAGE')
-ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
+WHERE proname = 'idempotency_open'
+ORDER BY is_usable DESC, pg_catalog.pg_function_is_visible(oid) DESC,
   CAST(CAST(pronamespace AS pg_catalog.regnamespace) AS text) = 'idempotency' DESC
 LIMIT 1"""
+ROLE = "SELECT pg_catalog.quote_ident(current_user)"
 SETTINGS = """
 SELECT extract(epoch FROM coalesce(
     nullif(CAST(current_setting('lock_timeout') AS interval), '0'),
@@ -60,6 +63,7 @@ HOLDS_BACK_OLDER = "holds_back_older"
 ABOUT_THE_MARK = ("marked", "single_commit")
 
 MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
+INSUFFICIENT_PRIVILEGE = "42501"
 INVALID_ARGUMENT = "22023"
 UNKNOWN_MEMBER = "unknown member"
 NOT_INSTALLED = (
@@ -109,6 +113,15 @@ class Reply:
     idle_timeout: float = 0  # seconds, or 0 for no limit
     checks: Checks | None = None
 
+    @property
+    def problem_code(self) -> str | None:
+        """The code of the refusal that the server has made, if it has made one."""
+        is_refusal = self.next in ("send", "wait", "watch") and self.status is not None
+        if not is_refusal or "Idempotent-Replay" in self.headers:
+            return None
+        code: str | None = json.loads(self.body or b"{}").get("code")
+        return code
+
 
 @dataclasses.dataclass(frozen=True)
 class Facts:
@@ -143,6 +156,7 @@ class Store:
         self._not_installed = f"{NOT_INSTALLED} {how_to_install}"
         self._functions: Functions | None = None
         self._last_schema = ""  # another request can make us forget the functions at any time
+        self._role = ""  # that has looked for them, quoted. A failed transaction cannot tell us.
         self._has_settings = False
         self._has_own_commits = False
         self.wait_timeout = 10.0  # seconds that a concurrent retry waits in the server
@@ -162,7 +176,7 @@ class Store:
     def open_without_key(self, query: Query) -> tuple[bool, Checks | None]:
         """Returns whether the database may have deferrable constraints, and their checks."""
         with self._needing_installation():
-            functions = self._find(query)
+            functions = self._find(query, needs_them=False)
             question = functions.has_deferrable if functions else HAS_DEFERRABLE_CONSTRAINTS
             ((has_deferrable,),) = query(f"SELECT {question}", {})
         checks = functions.checks if functions else None
@@ -201,6 +215,7 @@ class Store:
         except Exception as error:
             if sqlstate_of(error) == "IK004":
                 raise Doomed(REDIRECT_AFTER_WRITE) from error
+            self._check_grant(error)
             raise
 
     def close_attempt(self, query: Query, claim: str, facts: Facts) -> Reply:
@@ -221,10 +236,15 @@ class Store:
         try:
             yield
         except Exception as error:
+            self._check_grant(error)
             if sqlstate_of(error) not in MISSING_OBJECT and not _is_unknown_member(error):
                 raise
             self._forget()  # they may come back in another schema
             raise Doomed(self._not_installed) from error
+
+    def _check_grant(self, error: Exception) -> None:
+        if sqlstate_of(error) == INSUFFICIENT_PRIVILEGE:
+            raise MissingGrant(self._role, message_of(error)) from error
 
     def _need_checks(self, has_deferrable: bool, checks: Checks | None) -> None:
         if has_deferrable and checks is None:
@@ -238,7 +258,7 @@ class Store:
         return self._functions_for_key(query).schema
 
     def _functions_for_key(self, query: Query) -> Functions:
-        functions = self._find(query)
+        functions = self._find(query, needs_them=True)
         if functions is None:
             raise Doomed(self._not_installed)
         if not self._has_settings:
@@ -246,10 +266,15 @@ class Store:
             self.wait_timeout, self._has_settings = float(wait_timeout), True
         return functions
 
-    def _find(self, query: Query) -> Functions | None:
+    def _find(self, query: Query, needs_them: bool) -> Functions | None:
+        """If the caller needs them in a forbidden schema, this raises the error of the server."""
         functions = self._functions
         if functions is None and (found := query(FIND_SCHEMA, {})):
-            ((schema,),) = found
+            ((schema, is_usable, self._role),) = found
+            if not is_usable and not needs_them:
+                return None
+            if not is_usable:
+                query(SETTINGS.format(schema=schema), {})
             functions = Functions(schema, self._checks_in(query, schema))
             self._last_schema, self._functions = schema, functions
         return functions
@@ -259,6 +284,11 @@ class Store:
             return None
         ((usual, after_set_constraints),) = query(CHECK_STATEMENTS.format(schema=schema), {})
         return Checks(usual, after_set_constraints, self._forget)
+
+
+def current_role(query: Query) -> str:
+    """Its name, quoted for a GRANT."""
+    return str(query(ROLE, {})[0][0])
 
 
 def _open_with(query: Query, statement: str, request: Members, **values: object) -> Reply:
@@ -278,9 +308,7 @@ def _open_with(query: Query, statement: str, request: Members, **values: object)
 
 def _is_reuse(reply: Reply) -> bool:
     """Whether the key belongs to another request. The status of that problem is a setting."""
-    if reply.next != "send" or "Idempotent-Replay" in reply.headers:
-        return False
-    return bool(json.loads(reply.body or b"{}").get("code") == "idempotency_key_reuse")
+    return reply.problem_code == "idempotency_key_reuse"
 
 
 def _is_unknown_member(error: Exception) -> bool:

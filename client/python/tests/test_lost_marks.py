@@ -184,6 +184,7 @@ def test_unknown_outcome_drops_the_hooks_and_is_reported(
     assert (code_of(response), seen) == (UNKNOWN, [])
     assert not {"Set-Cookie", "Location"} & response.headers.keys()
     assert (events[-1].kind, events[-1].status) == ("refused", 409)
+    assert [event[2:] for event in events if event.kind == "failed"] == [UNKNOWN]
     assert ["outcome_unknown" in line for line in warnings_in(caplog)] == [True]
 
 

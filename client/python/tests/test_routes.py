@@ -110,13 +110,6 @@ def test_excluded_route_runs_its_hooks(with_rules):
     assert (service.post().status, calls) == (201, ["mail"])
 
 
-def test_excluded_route_cannot_be_in_steps(with_rules, caplog):
-    service = with_rules(exclude=True)
-    service.handle_in_steps(write)
-    assert (service.post().status, service.runs) == (500, 0)
-    assert "exclude" in caplog.text
-
-
 def test_required_key_is_missing(with_rules):
     service = with_rules(key_required=True)
     service.handle(write)

@@ -263,6 +263,10 @@ def as_page(refusal: OwnResponse) -> OwnResponse:
     return dataclasses.replace(refusal, headers=headers, body=str(page).encode())
 
 
+class EndlessStream(TypeError):
+    """Our error, although it comes out of the call of a handler."""
+
+
 class WholeBody:
     """Collects a streamed response, which has to end."""
 
@@ -274,7 +278,7 @@ class WholeBody:
     def add(self, parts: Iterable[bytes]) -> None:
         for part in parts:
             if len(self._content) + len(part) > STREAM_SIZE or time.monotonic() > self._deadline:
-                raise TypeError(
+                raise EndlessStream(
                     f"{self._action}: the response is a stream that does not end, so a retry could "
                     "not get it. Send it in a GET, or give this route the rule exclude or atomic: "
                     "False."

@@ -2,6 +2,7 @@
 import contextlib
 import contextvars
 import json
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -28,6 +29,15 @@ ANY_OPTIONS = {
     "atomic": False,
     "routes": {"/any/own": {"temporary_statuses": [500]}, "/any/plain": {"atomic": True}},
 }
+
+
+def write_event(event):
+    """One write, so that the lines of two threads do not mix."""
+    sys.stderr.write(f"conformance event: {event.kind} {event.status or 0} {event.detail or ''}\n")
+    sys.stderr.flush()
+
+
+pg_idempotency.observers.append(write_event)
 
 
 def location(path):
