@@ -76,7 +76,7 @@ def test_409_of_the_package_has_its_code(service: Any, events: Events, monkeypat
     async def time_is_over(*arguments: object) -> bool:
         return False
 
-    monkeypatch.setattr("pg_idempotency.exchange._turns.wait_for_turn", time_is_over)
+    monkeypatch.setattr("pg_idempotency._exchange.turns.Turns.wait_for_turn", time_is_over)
     with pause.during(lambda: service.post(key)):
         assert service.post(key).status == 409
     assert events.of("refused") == [(409, "request_in_progress")]

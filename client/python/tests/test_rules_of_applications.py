@@ -41,15 +41,16 @@ def test_double_click_of_a_guest_keeps_the_basket_in_django(start, atomic, caplo
     del first.cookies["session"]
     assert retry.cookies.output() == first.cookies.output()
     assert http.cookies.SimpleCookie(retry.cookies.output(header=""))["basket"].value == "a b"
-    assert (effects(), caplog.text) == (["basket"], "")
+    assert effects() == ["basket"]
+    assert ['lacks the cookie "session"' in line for line in caplog.messages] == [True]
 
 
 @pytest.mark.parametrize("is_guest", [True, False])
-def test_cookie_that_a_guest_would_lose_gets_one_warning(start, kind, atomic, is_guest, caplog):
+def test_cookie_that_a_retry_would_lose_gets_one_warning(start, kind, atomic, is_guest, caplog):
     service = start(kind, atomic=atomic, **(AS_GUEST if is_guest else {}))
     service.handle(lambda context: Response(201, {"Set-Cookie": BASKET}))
     service.post(), service.post()
-    assert caplog.text.count("replay_cookies") == is_guest
+    assert caplog.text.count("replay_cookies") == 1
 
 
 def test_rules_can_be_a_function_of_the_request(start, kind):
