@@ -8,6 +8,8 @@ import java.io.*;
 import java.lang.reflect.*;
 import java.sql.SQLException;
 import java.util.*;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.*;
 import javax.sql.DataSource;
@@ -30,6 +32,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   private final DataSource pool; // a small one that no handler uses
   private final Function<HttpServletRequest, String> user; // the id of the user, or null
   private final Predicate<HttpServletRequest> hasSecret; // whether the response must not be stored
+  private final Set<String> cookieRoutes = ConcurrentHashMap.newKeySet(); // those in the log
 
   public AtMostOnceFilter(
       DataSource pool,
@@ -60,21 +63,27 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
     var request = new ReadRequest(original);
     var held = hold(response);
     Reply reply;
+    Claim claim = null;
     try {
       reply =
           request.covered.size() > MAX_BODY
               ? problem(413, "Content Too Large", "The body of the request is too long.")
               : open(request, id, action);
       if (reply.next.equals("run")) {
-        mark(reply.claim);
+        claim = new Claim(reply.claim, reply.ids, action, id, new AtomicBoolean());
+        mark(claim);
       }
     } catch (RuntimeException error) {
-      logger.error(action + " could not claim its idempotency key", error);
-      held.setHeader("Retry-After", "1");
-      reply = problem(503, "Service Unavailable", "The server is busy. Retry later.");
+      if (logMissingGrant(action, error)) {
+        reply = problem(500, "Internal Error", "The request could not be processed.");
+      } else {
+        logger.error(action + " could not claim its idempotency key", error);
+        held.setHeader("Retry-After", "1");
+        reply = problem(503, "Service Unavailable", "The server is busy. Retry later.");
+      }
     }
     if (reply.next.equals("run")) {
-      run(reply.claim, request, held, chain);
+      run(claim, request, held, chain);
     } else {
       send(reply, held);
     }
@@ -118,14 +127,14 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   }
 
   /** Commits that the request may have had an effect. The handler must not run if that fails. */
-  private void mark(String claim) {
+  private void mark(Claim claim) {
     String sql =
         """
         SELECT idempotency_mark(principal_id, key, attempt, true)
         FROM json_to_record(?::json) AS claim (principal_id uuid, key uuid, attempt uuid)
         """;
     try {
-      query(4, Boolean.class, sql, claim);
+      query(4, Boolean.class, sql, claim.json);
     } catch (RuntimeException error) { // "temporary" frees the key, even if the mark has committed
       close(claim, "{\"status\": 503, \"temporary\": true}", Map.of(), null);
       throw error;
@@ -133,7 +142,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   }
 
   /** Runs the handler, stores its response and sends it. An exception closes the key too. */
-  private void run(String claim, ReadRequest request, HeldResponse held, FilterChain chain)
+  private void run(Claim claim, ReadRequest request, HeldResponse held, FilterChain chain)
       throws IOException, ServletException {
     Map<String, List<String>> earlier = headersOf(held);
     boolean isSecret;
@@ -141,6 +150,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
       isSecret = hasSecret.test(request);
       chain.doFilter(closingAfterAsync(claim, request, held), held);
     } catch (Throwable error) {
+      logUnknownOutcome(claim);
       close(claim, "{\"status\": 500, \"marked\": true}", Map.of(), null);
       throw error;
     }
@@ -148,7 +158,13 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
       logger.warn(request.getRequestURI() + " responds asynchronously, so retries get a 409");
       return;
     }
+    if (held.getStatus() >= 500) {
+      logUnknownOutcome(claim);
+    }
     Reply reply = store(claim, held, earlier, isSecret);
+    if (reply.next.equals("stored") && !isSecret) {
+      logDroppedCookie(claim.action, held, earlier.getOrDefault("Set-Cookie", List.of()));
+    }
     if (reply.next.equals("watch") && reply.status != null) { // a crash can lose the writes too
       logger.warn(request.getRequestURI() + " has lost the mark of its key, so it has failed");
       if (held.isCommitted()) { // only an exception can take sendRedirect() back
@@ -161,7 +177,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   }
 
   private Reply store(
-      String claim, HeldResponse held, Map<String, List<String>> earlier, boolean isSecret) {
+      Claim claim, HeldResponse held, Map<String, List<String>> earlier, boolean isSecret) {
     boolean isIncomplete = held.isCommitted() && held.getStatus() < 300; // sendError() came late
     String json = "{\"status\": %s, \"secret\": %s, \"incomplete\": %s, \"marked\": true}";
     String facts = json.formatted(held.getStatus(), isSecret, isIncomplete);
@@ -182,7 +198,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
    * No filter sees the end of an asynchronous response, such as that of a future. So the response
    * leaves as it would without a key, and only its status is kept for retries.
    */
-  private ServletRequest closingAfterAsync(String claim, ReadRequest request, HeldResponse held) {
+  private ServletRequest closingAfterAsync(Claim claim, ReadRequest request, HeldResponse held) {
     var listener =
         new AsyncListener() {
           private volatile boolean isCutOff; // by an error, a hang-up or a timeout
@@ -190,6 +206,9 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
           @Override
           public void onComplete(AsyncEvent event) {
             int status = isCutOff && held.getStatus() < 400 ? 500 : held.getStatus();
+            if (status >= 500) {
+              logUnknownOutcome(claim);
+            }
             String json = "{\"status\": %s, \"incomplete\": true, \"marked\": true}";
             close(claim, json.formatted(status), Map.of(), null);
           }
@@ -224,7 +243,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   }
 
   /** Ends the attempt. If PostgreSQL is gone, this returns an empty reply and keeps trying. */
-  private Reply close(String claim, String facts, Map<String, List<String>> headers, byte[] body) {
+  private Reply close(Claim claim, String facts, Map<String, List<String>> headers, byte[] body) {
     String function =
         "idempotency_close(?::json, jsonb_set(?::jsonb - ?, '{headers}', jsonb_object(?, ?)), ?)";
     String[] names = headers.keySet().toArray(String[]::new);
@@ -232,23 +251,94 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
         headers.values().stream().map(values -> String.join(", ", values)).toArray(String[]::new);
     IntFunction<Reply> tryUpTo =
         tries -> {
+          Reply reply;
           try {
-            return call(tries, function, claim, facts, "", names, lines, body);
+            reply = call(tries, function, claim.json, facts, "", names, lines, body);
           } catch (RuntimeException error) {
             if (!isRefused(error)) {
               throw error;
             }
             // A database before version 1.7 does not know the member "marked", so remove it.
-            return call(tries, function, claim, facts, "marked", names, lines, body);
+            reply = call(tries, function, claim.json, facts, "marked", names, lines, body);
           }
+          if (reply.next.equals("watch") && reply.status != null) {
+            logUnknownOutcome(claim);
+          }
+          return reply;
         };
     try {
       return tryUpTo.apply(4);
     } catch (RuntimeException error) {
       logger.warn("could not close an idempotency key, and will try for a minute", error);
-      new Thread(() -> tryUpTo.apply(12)).start();
-      return new Reply("send", null, "", null, null);
+      var background = new Thread(() -> tryUpTo.apply(12));
+      background.setUncaughtExceptionHandler(
+          (thread, last) -> {
+            logger.error(claim.action + " could not store its response", last);
+            logUnknownOutcome(claim);
+            logMissingGrant(claim.action, last);
+          });
+      background.start();
+      return new Reply("send", null, "", null, null, null);
     }
+  }
+
+  /** The claim of idempotency_open, with the ids that let an operator find its key. */
+  private record Claim(String json, String ids, String action, String user, AtomicBoolean logged) {}
+
+  private void logUnknownOutcome(Claim claim) {
+    String line =
+        "%s: the request failed after it may have written, so it has an unknown outcome. Retries"
+            + " are refused until you release or resolve it: %s, user %s";
+    if (!claim.logged.getAndSet(true)) {
+      logger.error(line.formatted(claim.action, claim.ids, quoted(claim.user)));
+    }
+  }
+
+  /**
+   * Returns whether one of our statements has failed for lack of a privilege. The search path skips
+   * a schema that the role may not use, so the functions then seem to be missing.
+   */
+  private boolean logMissingGrant(String action, Throwable error) {
+    if (!(error.getCause() instanceof SQLException cause)
+        || !String.valueOf(cause.getSQLState()).matches("42501|42883")) {
+      return false;
+    }
+    // Without set_config, a session of PostgreSQL 15 keeps skipping the schema after the GRANT.
+    String sql =
+        """
+        SELECT (SELECT DISTINCT quote_ident(current_user) FROM pg_proc
+          WHERE proname = 'idempotency_open'
+          AND (? = '42501' OR NOT has_schema_privilege(pronamespace, 'USAGE')))
+        FROM set_config('search_path', current_setting('search_path'), true)
+        """;
+    String line =
+        "%s: The role %s may not use pg_idempotency (%s). Run as an administrator: GRANT"
+            + " idempotency_app TO %2$s; If that role was created after the installation, install"
+            + " again, which grants its privileges.";
+    try {
+      String role = Objects.requireNonNull(query(1, String.class, sql, cause.getSQLState()));
+      logger.error(line.formatted(action, role, cause.getMessage().split("\\R")[0]));
+      return true;
+    } catch (RuntimeException noRole) { // the functions are really missing, or PostgreSQL is gone
+      return false;
+    }
+  }
+
+  /** Warns once per route. Earlier filters set their cookies for a replay too. */
+  private void logDroppedCookie(String action, HeldResponse held, List<String> earlier) {
+    String route = action.replaceAll("/(\\d[^/]*|[\\p{XDigit}-]{16,})", "/:id");
+    for (String cookie : held.getHeaders("Set-Cookie")) {
+      // The set has a limit, because a client can invent paths.
+      if (!earlier.contains(cookie) && cookieRoutes.size() < 1000 && cookieRoutes.add(route)) {
+        String name = quoted(cookie.replaceFirst("(?s)(?:([^=;]*)=)?.*", "$1"));
+        logger.warn(route + " set a cookie, and a replay lacks the cookie " + name);
+      }
+    }
+  }
+
+  /** Keeps a client's text short, and from beginning a line in the log. */
+  private static String quoted(String text) {
+    return "\"%.200s\"".formatted(text.replaceAll("[\\p{C}\\p{Zl}\\p{Zp}\"]", "?"));
   }
 
   /** Puts the reply on top of what the handler has made. */
@@ -271,7 +361,8 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
   }
 
   /** A row of idempotency_open or idempotency_close, with a line for each header. */
-  private record Reply(String next, Integer status, String headers, byte[] body, String claim) {}
+  private record Reply(
+      String next, Integer status, String headers, byte[] body, String claim, String ids) {}
 
   private static Reply problem(int status, String title, String detail) {
     String json =
@@ -280,7 +371,7 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
         """;
     String code = title.toLowerCase(Locale.ROOT).replace(' ', '_');
     byte[] body = json.formatted(title, status, detail, code).getBytes(UTF_8);
-    return new Reply("send", status, "Content-Type: application/problem+json", body, null);
+    return new Reply("send", status, "Content-Type: application/problem+json", body, null, null);
   }
 
   private Reply call(int tries, String function, Object... values) {
@@ -288,7 +379,8 @@ public final class AtMostOnceFilter extends OncePerRequestFilter {
         """
         SELECT next, status, body, claim, array_to_string(ARRAY(
           SELECT key || ': ' || translate(value, E'\\r\\n', '  ')
-          FROM json_each_text(headers) WHERE value <> ''), E'\\n') AS headers
+          FROM json_each_text(headers) WHERE value <> ''), E'\\n') AS headers,
+          concat('principal_id ', claim->>'principal_id', ', key ', claim->>'key') AS ids
         FROM
         """;
     return query(tries, Reply.class, select + function, values);

@@ -14,7 +14,9 @@ import (
 	"mime"
 	"net/http"
 	"reflect"
+	"regexp"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -60,11 +62,14 @@ func (a AtMostOnce) serve(w http.ResponseWriter, r *http.Request, user string,
 
 	opened, err := a.open(r, user, body)
 	if err == nil && opened.next == "run" {
-		if err = a.mark(r, opened.claim); err == nil {
-			return a.run(w, r, opened.claim, handler)
+		claim := &keyClaim{json: opened.claim, ids: opened.ids, user: user}
+		if err = a.mark(r, claim); err == nil {
+			return a.run(w, r, claim, handler)
 		}
 	}
-	if err != nil {
+	if a.logMissingGrant(r, err) {
+		return keyProblem(500, "internal_error", "The request could not be processed.")
+	} else if err != nil {
 		logKeyed(r, err)
 		w.Header().Set("Retry-After", "1")
 		return keyProblem(503, "service_unavailable", "The server is busy. Retry later.")
@@ -111,10 +116,11 @@ func (a AtMostOnce) open(r *http.Request, user string, body []byte) (reply keyRe
 }
 
 // mark commits that the request may have had an effect. The handler must not run if that fails.
-func (a AtMostOnce) mark(r *http.Request, claim string) error {
+func (a AtMostOnce) mark(r *http.Request, claim *keyClaim) error {
 	err := tryUpTo(4, func() error {
 		_, err := a.DB.Exec(`SELECT idempotency_mark(principal_id, key, attempt, true)
-			FROM json_to_record($1) AS claim (principal_id uuid, key uuid, attempt uuid)`, claim)
+			FROM json_to_record($1) AS claim (principal_id uuid, key uuid, attempt uuid)`,
+			claim.json)
 		return err
 	})
 	if err != nil { // "temporary" frees the key, even if the mark has committed after all
@@ -124,12 +130,13 @@ func (a AtMostOnce) mark(r *http.Request, claim string) error {
 }
 
 // run holds the handler's response back until it is stored. A panic closes the key, and goes on.
-func (a AtMostOnce) run(w http.ResponseWriter, r *http.Request, claim string,
+func (a AtMostOnce) run(w http.ResponseWriter, r *http.Request, claim *keyClaim,
 	handler http.Handler) keyReply {
 	earlier, held := w.Header().Clone(), &heldResponse{ResponseWriter: w}
 	hasReturned := false
 	defer func() {
 		if !hasReturned {
+			claim.logUnknownOutcome(r)
 			a.close(r, claim, map[string]any{"status": 500, "marked": true}, nil)
 			held.isReleased = true
 			if held.status >= 400 { // Echo would not respond again, so the client would get a 200
@@ -151,8 +158,14 @@ func (a AtMostOnce) run(w http.ResponseWriter, r *http.Request, claim string,
 			"call WriteHeader, and let your framework write its errors behind AtMostOnce")
 		response = map[string]any{"status": 500}
 	}
+	if held.status == 0 || held.status >= 500 {
+		claim.logUnknownOutcome(r)
+	}
 	response["marked"] = true
 	reply := a.close(r, claim, response, body)
+	if reply.next == "stored" && !hasSecret {
+		logDroppedCookie(r, w.Header(), earlier)
+	}
 	if reply.next == "watch" && held.status < 500 { // a crash can lose the handler's writes too
 		logKeyed(r, "the key has lost its mark, so the client gets a 409")
 		if reply.status == 0 {
@@ -191,16 +204,18 @@ func headersToStore(all, earlier http.Header) http.Header {
 }
 
 // close ends the attempt. If PostgreSQL is gone, it returns an empty reply and keeps trying.
-func (a AtMostOnce) close(r *http.Request, claim string, response map[string]any,
+func (a AtMostOnce) close(r *http.Request, claim *keyClaim, response map[string]any,
 	body []byte) keyReply {
 	const function = "idempotency_close($2, $1, $3)"
 	var reply keyReply
 	try := func() (err error) {
-		reply, err = a.call(function, response, claim, body)
-		var cause interface{ SQLState() string }
-		if errors.As(err, &cause) && cause.SQLState() == "22023" && response["marked"] != nil {
+		reply, err = a.call(function, response, claim.json, body)
+		if sqlStateOf(err) == "22023" && response["marked"] != nil {
 			delete(response, "marked") // a database before version 1.7 does not know it
-			reply, err = a.call(function, response, claim, body)
+			reply, err = a.call(function, response, claim.json, body)
+		}
+		if reply.next == "watch" && response["temporary"] == nil {
+			claim.logUnknownOutcome(r)
 		}
 		return err
 	}
@@ -210,6 +225,8 @@ func (a AtMostOnce) close(r *http.Request, claim string, response map[string]any
 	go func() {
 		if err := tryUpTo(600, try); err != nil {
 			logKeyed(r, fmt.Errorf("the response was not stored: %w", err))
+			a.logMissingGrant(r, err)
+			claim.logUnknownOutcome(r)
 		}
 	}()
 	return keyReply{}
@@ -223,9 +240,10 @@ func (a AtMostOnce) call(function string, facts any, others ...any) (reply keyRe
 	}
 	var headers []byte
 	err = a.DB.QueryRow(`
-		SELECT next, coalesce(claim, '{}'), coalesce(status, 0), coalesce(headers, '{}'), body
+		SELECT next, coalesce(claim, '{}'), coalesce(status, 0), coalesce(headers, '{}'), body,
+			concat('principal_id ', claim->>'principal_id', ', key ', claim->>'key')
 		FROM `+function, append([]any{string(encoded)}, others...)...).
-		Scan(&reply.next, &reply.claim, &reply.status, &headers, &reply.body)
+		Scan(&reply.next, &reply.claim, &reply.status, &headers, &reply.body, &reply.ids)
 	if err == nil {
 		err = json.Unmarshal(headers, &reply.headers)
 	}
@@ -242,12 +260,20 @@ func tryUpTo(times int, try func() error) error {
 	return err
 }
 
+func sqlStateOf(err error) string {
+	var cause interface{ SQLState() string }
+	if errors.As(err, &cause) {
+		return cause.SQLState()
+	}
+	return ""
+}
+
 // keyReply is a row of idempotency_open or idempotency_close, or a problem of our own.
 type keyReply struct {
-	next, claim string
-	status      int
-	headers     map[string]string
-	body        []byte
+	next, claim, ids string
+	status           int
+	headers          map[string]string
+	body             []byte
 }
 
 func (reply keyReply) send(w http.ResponseWriter, r *http.Request) {
@@ -272,6 +298,62 @@ func keyProblem(status int, code, detail string) keyReply {
 
 func logKeyed(r *http.Request, event any) {
 	log.Printf("idempotency: %s %s: %v", r.Method, r.URL.EscapedPath(), event)
+}
+
+// keyClaim is the claim of idempotency_open, with the ids that let an operator find its key.
+type keyClaim struct {
+	json, ids, user string
+	logged          sync.Once
+}
+
+func (claim *keyClaim) logUnknownOutcome(r *http.Request) {
+	claim.logged.Do(func() {
+		logKeyed(r, fmt.Sprintf("the request failed after it may have written, so it has an "+
+			"unknown outcome. Retries are refused until you release or resolve it: %s, user %.200q",
+			claim.ids, claim.user))
+	})
+}
+
+// logMissingGrant reports whether one of our statements has failed for lack of a privilege. The
+// search path skips a schema that the role may not use, so the functions then seem to be missing.
+func (a AtMostOnce) logMissingGrant(r *http.Request, err error) bool {
+	// Without set_config, a session of PostgreSQL 15 keeps skipping the schema after the GRANT.
+	const query = `SELECT (SELECT DISTINCT quote_ident(current_user) FROM pg_proc
+			WHERE proname = 'idempotency_open'
+			AND ($1::text = '42501' OR NOT has_schema_privilege(pronamespace, 'USAGE')))
+		FROM set_config('search_path', current_setting('search_path'), true)`
+	var role string
+	state := sqlStateOf(err)
+	if state != "42501" && state != "42883" || a.DB.QueryRow(query, state).Scan(&role) != nil {
+		return false
+	}
+	logKeyed(r, fmt.Sprintf("The role %s may not use pg_idempotency (%v). Run as an "+
+		"administrator: GRANT idempotency_app TO %[1]s; If that role was created after the "+
+		"installation, install again, which grants its privileges.", role, err))
+	return true
+}
+
+var (
+	idInKeyedPath    = regexp.MustCompile(`/(\d[^/]*|[\da-fA-F-]{16,})`)
+	cookieName       = regexp.MustCompile(`^(?:([^=;]*)=)?`)
+	cookieRoutes     = map[string]bool{} // the routes that logDroppedCookie has named
+	cookieRoutesLock sync.Mutex
+)
+
+// logDroppedCookie warns once per route. Earlier middleware sets its cookies for a replay too.
+func logDroppedCookie(r *http.Request, all, earlier http.Header) {
+	cookies, others := all.Values("Set-Cookie"), len(earlier.Values("Set-Cookie"))
+	if len(cookies) <= others {
+		return
+	}
+	route := r.Method + idInKeyedPath.ReplaceAllString(r.URL.Path, "/:id")
+	cookieRoutesLock.Lock()
+	defer cookieRoutesLock.Unlock()
+	if !cookieRoutes[route] && len(cookieRoutes) < 1000 { // a client can invent paths
+		cookieRoutes[route] = true
+		logKeyed(r, fmt.Sprintf("the handler set a cookie, and a replay lacks the cookie %.200q",
+			cookieName.FindStringSubmatch(cookies[others])[1]))
+	}
 }
 
 // heldResponse has the headers of the real response, and sends nothing until it is released. Echo

@@ -4,6 +4,7 @@ run.sh starts the service, and names it in SERVICE_URL and SERVICE_LOG.
 """
 import contextlib
 import os
+import re
 import urllib.parse
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 from check import connect
 from proxy import FORBIDDEN, LOSE_END
+from rules.log import the_line_about_the_case, without_the_grant
 from rules.own_commits import OWN, expect_outcome_unknown, expect_retry_runs
 from rules.requests import FORM, upload
 from script import JSON, ORDER, THROW, action, in_attempts, notice, script, write
@@ -98,6 +100,38 @@ def test_database_that_refuses_the_claim_gives_503(t: Trial) -> None:
     expect_problem(response, 503, "service_unavailable")
     assert response.header("Retry-After") == "1"
     expect_retry_runs(t)
+
+
+def test_lost_mark_is_logged_as_a_case(t: Trial) -> None:
+    with t.losing_marks():
+        expect_problem(t.post(ORDER, OWN), 409, "outcome_unknown")
+    the_line_about_the_case(t, t.user, t.key)
+
+
+def test_line_about_a_case_quotes_and_shortens_its_user(t: Trial) -> None:
+    user = 'a"\tb' + "c" * 300
+    expect_fresh(t.post(script(THROW), OWN, user=user), 500)
+    principal = t.value("SELECT idempotency_key('user', %s)", user)
+    line = the_line_about_the_case(t, principal, t.key)
+    assert re.search(r'user "a(\\"\\t|\?\?)bc{196}"$', line)
+
+
+def test_schema_without_usage_is_logged_as_a_missing_grant(t: Trial) -> None:
+    """PostgreSQL then says that the functions do not exist."""
+    schema = t.value(
+        "SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'idempotency_open'"
+    )
+    earlier_lines = len(t.log_lines())
+    with without_the_grant(t, OWN) as role:
+        t.execute(f"GRANT USAGE ON SCHEMA {schema} TO idempotency_app")
+        t.execute(f"REVOKE USAGE ON SCHEMA {schema} FROM PUBLIC")
+        response = t.post(ORDER, OWN)
+    try:
+        expect_problem(response, 500, "internal_error")
+        assert f"GRANT idempotency_app TO {role};" in "".join(t.log_lines()[earlier_lines:])
+        expect_fresh(t.post(ORDER, OWN))
+    finally:
+        t.execute(f"GRANT USAGE ON SCHEMA {schema} TO PUBLIC")
 
 
 def test_key_without_a_user_is_left_alone_and_logged(t: Trial) -> None:
