@@ -65,11 +65,30 @@ class RoutesTest < RequestTest
     assert_equal ['0 0', [], ''], [response.body, stored_keys, log]
   end
 
-  def test_an_excluded_route_cannot_have_steps
-    error = assert_raises(PgIdempotency::Refused) do
-      post('/payments', app: with_rules(exclude: true))
+  def test_each_step_of_an_excluded_route_runs_in_its_own_transaction
+    seen = []
+    response = post('/payments', app: with_rules(exclude: true)) do
+      ignoring { step('undone') { add('a') && raise(IOError) } }
+      value = step('kept') do
+        request.idempotency.on_commit { seen << Item.connection.open_transactions }
+        { name: add('b').name }
+      end
+      seen << value << request.idempotency.key('charge').size
     end
-    assert_match(/steps.*exclude/, error.message)
+    assert_outcome 201, %w[b], response
+    assert_equal [[0, { 'name' => 'b' }, 36], []], [seen, stored_keys]
+  end
+
+  def test_steps_need_no_key_and_no_user_in_a_controller_whose_routes_are_excluded
+    controller = Class.new(ItemsController) do
+      def self.name = 'ExcludedController'
+      idempotent principal: -> {}, atomic: false, routes: { '/**' => { exclude: true } }
+      in_steps
+    end
+    response = post(app: controller.action(:create), key: nil) do
+      request.idempotency.step('reserve') { add('a') }
+    end
+    assert_outcome 201, %w[a], response
   end
 
   def test_a_required_key_is_not_required_without_a_principal

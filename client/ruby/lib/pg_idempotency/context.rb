@@ -54,9 +54,10 @@ class PgIdempotency
       nil
     end
 
-    # Allows the handler to call step. A request without a key ends here, with a 400.
+    # Allows the handler to call step. A request without a key ends here, with a 400, unless its
+    # route is excluded.
     def in_steps
-      throw NEEDS_KEY unless @claim
+      throw NEEDS_KEY unless @claim || @steps
       raise Refused, STEPS_WITH_OWN_COMMITS if @own_commits
 
       @in_steps = true

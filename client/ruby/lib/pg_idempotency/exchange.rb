@@ -12,6 +12,7 @@ require 'pg_idempotency/meetings'
 require 'pg_idempotency/own_commits'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
+require 'pg_idempotency/steps'
 require 'pg_idempotency/unclaimed_key'
 
 class PgIdempotency
@@ -87,8 +88,9 @@ class PgIdempotency
     def atomic? = @rules.atomic.nil? ? @options.atomic : @rules.atomic
 
     def excluded
-      catch(Context::NEEDS_KEY) { return call_without_key }
-      raise Refused, "#{route} runs in steps, so it cannot have the rule exclude."
+      steps = Steps::Unkeyed.new(@options)
+      @context_without_key = @env['idempotency'] = Context.new(@options, steps: steps)
+      call_without_key
     end
 
     # Returns the members for idempotency_open that say who sends the request, or nil.

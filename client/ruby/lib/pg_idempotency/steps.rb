@@ -33,6 +33,19 @@ class PgIdempotency
       def unrouted? = false
     end
 
+    # The steps on an excluded route. Each has its own transaction, and nothing is stored.
+    class Unkeyed
+      def initialize(options)
+        @options = options
+      end
+
+      def run(_name, &block)
+        @options.pool.with_connection do |adapter|
+          adapter.transaction(requires_new: true) { Result.new(block.call).value }
+        end
+      end
+    end
+
     # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class}>"
 
