@@ -43,6 +43,45 @@ class EventsTest < RequestTest
     assert_equal [:failed, 500, error], @events.last.to_h.values_at(:kind, :status, :error)
   end
 
+  def test_a_refusal_has_its_code_also_if_a_form_gets_a_page
+    form = { 'CONTENT_TYPE' => 'application/x-www-form-urlencoded' }
+    key = new_key
+    responses = %w[a b].map do |name|
+      post(app: @app, key: nil, env: { **form, input: "idempotency_key=#{key}&name=#{name}" }) do
+        add(name)
+      end
+    end
+    assert_includes responses.last.body, '<html'
+    assert_equal [:refused, 'idempotency_key_reuse'], @events.last.to_h.values_at(:kind, :detail)
+  end
+
+  def test_a_body_that_is_too_large_has_its_code
+    post(app: @app, env: { 'CONTENT_LENGTH' => (2**40).to_s })
+    assert_equal([[413, 'content_too_large']], @events.map { |event| [event.status, event.detail] })
+  end
+
+  { a_principal_that_identifies_nobody: ['/items', Object.new, proc {}],
+    steps_without_a_user: ['/payments', nil, proc {}],
+    a_doomed_request: ['/items', 42, proc { sql('COMMIT') }],
+    a_doomed_step: ['/payments', 42, proc { step('a') { sql('COMMIT') } }] }
+    .each do |name, (path, user, handler)|
+    define_method("test_#{name}_is_one_failure") do
+      error = assert_raises(TypeError, PgIdempotency::Refused) do
+        post(path, app: @app, user: user, &handler)
+      end
+      failures = @events.select { |event| event.kind == :failed }
+      assert_equal([[500, "#{error.class}: #{error.message}"]],
+                   failures.map { |event| [event.status, event.detail] })
+    end
+  end
+
+  def test_our_500_for_a_lost_connection_without_a_key_is_a_failure
+    post(app: @app, key: nil) { lose_connection }
+    assert_equal [[:failed, 500]], kinds_and_statuses
+  ensure
+    Item.connection_pool.disconnect!
+  end
+
   def test_a_step_has_events_of_its_own
     post('/payments', app: @app) { step('reserve') { add('a') } }
     assert_equal([[:started, 'POST /payments'], [:started, 'POST /payments reserve'],

@@ -49,8 +49,18 @@ class MoreRulesTest < RequestTest
 
     { cookie: proc { cookies[:basket] = '7' },
       session: proc { session[:basket] = 7 } }.each do |place, handler|
+      define_method("test_the_log_names_the_#{place}_of_a_user_with_#{guarantee}") do
+        send_to(shop(atomic: atomic, replay_cookies: %w[theme])) do
+          cookies[:theme] = 'dark'
+          instance_exec(&handler)
+        end
+        assert_includes log, %(a replay lacks the cookie "#{place == :cookie ? :basket : place}".)
+      end
+
       define_method("test_the_log_warns_about_the_#{place}_of_a_guest_with_#{guarantee}") do
-        send_to(shop(atomic: atomic), key: new_key, &handler)
+        send_to(shop(atomic: atomic), key: new_key) do
+          request.idempotency.one_time_secret && instance_exec(&handler)
+        end
         send_to(shop(atomic: atomic), key: new_key, user: nil)
         send_to(shop(atomic: atomic), key: new_key, user: nil) do
           instance_exec(&handler) && head(:unauthorized)
@@ -60,6 +70,24 @@ class MoreRulesTest < RequestTest
         2.times { send_to(shop(atomic: atomic), key: new_key, user: nil, &handler) }
         assert_equal 1, log.scan('replay_cookies').size
       end
+    end
+
+    define_method("test_cookies_of_earlier_callbacks_get_no_warning_with_#{guarantee}") do
+      controller = Class.new(ItemsController) do
+        def self.name = 'VisitsController'
+        before_action { (cookies[:visit] = '1') && response.set_cookie('seen', '1') }
+        idempotent principal: -> { 42 }, atomic: atomic
+      end
+      app = ->(env) { controller.action(:create).call(Shop.env_config.merge(env)) }
+      send_to(app, key: new_key) { add('a') }
+      refute_includes log, 'cookie'
+      send_to(app, key: new_key) { add('b') && response.set_cookie('login', 'hush') }
+      assert_includes log, 'a replay lacks the cookie "login".'
+    end
+
+    define_method("test_a_cookie_with_a_malformed_name_fails_no_request_with_#{guarantee}") do
+      response = send_to(shop(atomic: atomic)) { add('a') && (headers['Set-Cookie'] = '%zz=1') }
+      assert_outcome 201, %w[a], response
     end
   end
 

@@ -31,7 +31,7 @@ class OwnCommitsCrashTest < OwnCommitsCase
     define_method("test_the_#{place}_logs_an_unknown_outcome_after_a_lost_commit") do
       response = losing_commit(app: app) { sql(INSERT) && request.idempotency.mark_effect }
       assert_equal 'outcome_unknown', code_of(response)
-      assert_match(/had committed.*lost.*\n.*409 outcome_unknown/, log)
+      assert_match(/had committed.*lost.*\n.*unknown outcome.*\n.*409 outcome_unknown/, log)
     end
   end
 
@@ -66,7 +66,7 @@ class OwnCommitsCrashTest < OwnCommitsCase
     events = []
     app = routes_with(atomic: false, on_event: ->(event) { events << [event.kind, event.status] })
     losing_commit(app: app) { sql(INSERT) && request.idempotency.on_commit { events << :hook } }
-    assert_equal [[:started, nil], [:refused, 409]], events
+    assert_equal [[:started, nil], [:refused, 409], [:failed, 409]], events
   end
 
   def test_late_work_cannot_write_once_a_lost_commit_has_freed_the_key

@@ -36,7 +36,7 @@ class OwnCommitsLogTest < OwnCommitsCase
     define_method("test_the_#{place}_names_the_remedies_for_an_unknown_outcome_once") do
       3.times { own(app: app) { add('a') && head(:bad_gateway) } }
       assert_match(
-        %r{\APOST /own .*outcome_unknown.*rate limiter.*bookkeeping_tables.*temporary_statuses.*atomic.*\n\z}, # rubocop:disable Layout/LineLength
+        %r{\APOST /own: .*unknown outcome.*\nPOST /own .*outcome_unknown.*rate limiter.*bookkeeping_tables.*temporary_statuses.*atomic.*\n\z}, # rubocop:disable Layout/LineLength
         log
       )
     end

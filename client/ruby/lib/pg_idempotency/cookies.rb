@@ -9,14 +9,23 @@ class PgIdempotency
     # Returns the Set-Cookie values of the cookies that have these names.
     def named(names, env, response)
       Compat.write_session_cookie(env) if names.include?(Compat.session_cookie_name(env))
-      all(env, response).select do |line|
-        names.include?(Rack::Utils.unescape(line[/\A[^=]*/].strip))
-      end
+      all(env, response).select { |line| names.include?(name_of(line)) }
     end
 
+    # The response can be ours or that of Rails. Without a response, only the jar counts.
     def all(env, response)
-      headers = [response.headers['Set-Cookie'], Compat.cookies_of_jar(env)].flatten.compact
-      headers.flat_map { |header| HeaderText.encode(header).split("\n") }
+      headers = [response && response.headers['Set-Cookie'], Compat.cookies_of_jar(env)]
+      headers.flatten.compact.flat_map { |header| HeaderText.encode(header).split("\n") }
+    end
+
+    def names(env, response) = all(env, response).map { |line| name_of(line) }
+
+    # A line without "=" is all value, so its name is empty.
+    def name_of(line)
+      name = line[/\A[^=;]*(?==)/].to_s.strip
+      Rack::Utils.unescape(name)
+    rescue ArgumentError
+      name
     end
   end
 end

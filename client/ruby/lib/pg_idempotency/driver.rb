@@ -94,6 +94,13 @@ class PgIdempotency
 
     def server_version = @raw.server_version
 
+    # The quoted name of the session's role, or of the connection's user if we cannot ask.
+    def role
+      value('SELECT pg_catalog.quote_ident(current_user)')
+    rescue PG::Error
+      quote_name(@raw.user)
+    end
+
     # Identifies the database: two connections with the same value reach the same one.
     def database = [@raw.host, @raw.port, @raw.db]
 

@@ -1,7 +1,9 @@
 # The events of a keyed request, for metrics.
 class PgIdempotency
   # kind is :started, :replayed, :refused, :stored, :not_stored, :retried, :in_doubt or :failed.
-  Event = Struct.new(:kind, :action, :status, :error, keyword_init: true)
+  # The detail of :refused is the problem's code. The detail of :failed is "outcome_unknown" if an
+  # outcome has just become unknown, and otherwise a reason for people to read.
+  Event = Struct.new(:kind, :action, :status, :error, :detail, keyword_init: true)
 
   # Reports the events of one request or step. An error of the observer changes nothing.
   class Events
@@ -15,10 +17,23 @@ class PgIdempotency
 
     def of_step(name) = Events.new("#{action} #{name}", @observer, @log)
 
-    def report(kind, status: nil, error: nil)
-      @observer&.call(Event.new(kind: kind, action: action, status: status, error: error))
+    def report(kind, status: nil, error: nil, detail: nil)
+      return unless @observer
+
+      detail ||= "#{error.class}: #{error.message.lines.first&.chomp}" if kind == :failed && error
+      @observer.call(
+        Event.new(kind: kind, action: action, status: status, error: error, detail: detail)
+      )
     rescue StandardError => e
       @log.error("on_event failed. #{e.class}: #{e.message}")
+    end
+
+    # Reports a Store::Reply whose response the client gets in place of the handler's.
+    def report_reply(reply)
+      return report(:replayed, status: reply.status) if reply.replay?
+
+      kind = reply.status.to_i >= 500 ? :failed : :refused
+      report(kind, status: reply.status, detail: reply.problem_code)
     end
   end
 end

@@ -58,7 +58,7 @@ class PgIdempotency
       return with_key(user) if user
 
       catch(Context::NEEDS_KEY) { return without_key }
-      with_key(identify || raise(Refused, "#{route} runs in steps, but principal returned nil."))
+      with_key(identify || refuse_steps_without_user)
     end
 
     # Exceptions print `inspect`, so leave out the Rack environment.
@@ -93,6 +93,23 @@ class PgIdempotency
       call_without_key
     end
 
+    def refuse_steps_without_user
+      error = Refused.new("#{route} runs in steps, but principal returned nil.")
+      report_failure(500, error)
+      raise error
+    end
+
+    def new_events(action = @options.action&.call(@env))
+      Events.new((action || @request.default_action).to_s, @options.on_event, @log)
+    end
+
+    # The option action can be what has failed, and its error must not hide the first one.
+    def report_failure(status, error)
+      (@events || new_events).report(:failed, status: status, error: error)
+    rescue StandardError
+      new_events(nil).report(:failed, status: status, error: error)
+    end
+
     # Returns the members for idempotency_open that say who sends the request, or nil.
     def identify
       @lease ||= Lease.new(@options.pool) # before principal can take a connection
@@ -101,6 +118,10 @@ class PgIdempotency
 
       guest = id_from(:guest, 'visitor').to_s
       { user: Keys.guest(guest), guest: true } unless guest.empty?
+    rescue StandardError => e
+      status = Compat.status_of(e)
+      report_failure(status, e) if status >= 500
+      raise
     end
 
     def id_from(option, owner)
@@ -131,6 +152,7 @@ class PgIdempotency
     rescue StandardError => e
       raise unless atomic? && Failure.of(e)&.lost?
 
+      report_failure(500, e)
       problem(:outcome_unknown, e)
     end
 
@@ -152,7 +174,7 @@ class PgIdempotency
         keyed = KeyedTransaction.new(store, @lease, members, @events, @log,
                                      single_attempt: @rules.single_attempt)
         turn = members.values_at(:tenant, :guest, :user, :key, :form_keys)
-        store.turns.take(turn) { run_in(keyed, handler_for(user)) }
+        store.turns.take(turn) { run_in(keyed, new_handler) }
       end
     end
 
@@ -161,7 +183,7 @@ class PgIdempotency
     def with_own_commits(user)
       own_commits = nil
       problem = or_problem(user) do |store, members|
-        own_commits = OwnCommits.new(store, @lease, handler_for(user), @events, @log)
+        own_commits = OwnCommits.new(store, @lease, new_handler, @events, @log)
         own_commits.claim(members)
         nil
       end
@@ -174,8 +196,7 @@ class PgIdempotency
     # Yields the Store and the members for idempotency_open. Returns a problem response if the wait
     # for the key times out, the body is too large, or the database is unavailable.
     def or_problem(user)
-      action = @options.action&.call(@env) || @request.default_action
-      @events = Events.new(action.to_s, @options.on_event, @log)
+      @events = new_events
       store = Retry.new.run { Store.of(@lease, @log) }
       Retry.new.run { store.check_version(@lease, @log) } if needs_current_version?
       yield store, members_for(user)
@@ -191,9 +212,7 @@ class PgIdempotency
       !atomic? || @rules.temporary_statuses.present? || @rules.replay_cookies.present?
     end
 
-    def handler_for(user)
-      Handler.new(@app, @request, @options, @rules, @log, for_guest: user.key?(:guest))
-    end
+    def new_handler = Handler.new(@app, @request, @options, @rules, @log)
 
     def run_in(keyed, handler)
       outcome = keyed.run_handler(handler)
@@ -208,7 +227,7 @@ class PgIdempotency
 
     def refusal(code, store)
       response = Response.problem(code, @request.correlation_id, error_url: store.error_url)
-      @events.report(:refused, status: response.status)
+      @events.report(:refused, status: response.status, detail: code.to_s)
       in_place_of_handler(response)
     end
 
@@ -228,7 +247,7 @@ class PgIdempotency
 
     def after_error(error)
       is_unavailable = Retry.unavailable?(error)
-      @events&.report(:failed, status: is_unavailable ? 503 : Compat.status_of(error), error: error)
+      report_failure(is_unavailable ? 503 : Compat.status_of(error), error)
       return problem(:service_unavailable, error) if is_unavailable
 
       failure = Failure.of(error)

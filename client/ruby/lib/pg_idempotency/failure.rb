@@ -33,6 +33,9 @@ class PgIdempotency
       @error.is_a?(PG::ConnectionBad) || @error.is_a?(PG::UnableToSend) || closed?
     end
 
+    def denied? = sqlstate == '42501'
+    def message = field(PG::PG_DIAG_MESSAGE_PRIMARY)
+
     def timed_out? = TIMED_OUT.include?(sqlstate)
     def ends_session? = lost? || timed_out?
     def needs_no_transaction? = NEEDS_NO_TRANSACTION.include?(sqlstate)

@@ -2,25 +2,28 @@
 require 'pg_idempotency/context'
 require 'pg_idempotency/cookies'
 require 'pg_idempotency/current'
+require 'pg_idempotency/log'
 require 'pg_idempotency/response'
 require 'pg_idempotency/timeouts'
 
 class PgIdempotency
   # A handler can run more than once. Call prepare before each run.
   class Handler
-    GUEST_COOKIE = 'sets a cookie for a guest, which a retry does not get. If the guest needs ' \
-                   'it, name it in the rule replay_cookies.'.freeze
+    DROPPED_COOKIE = 'set a cookie, and a replay lacks the cookie %s. If a retry needs it and it ' \
+                     'is no credential, list it in replay_cookies. A login belongs on a route ' \
+                     'with exclude.'.freeze
+    GUEST_COOKIE = DROPPED_COOKIE # its name in version 1.6
 
     attr_reader :env
 
-    def initialize(app, request, options, rules, log, for_guest: false)
+    def initialize(app, request, options, rules, log)
       @app = app
       @request = request
       @env = request.env
       @options = options
       @rules = rules
       @log = log
-      @for_guest = for_guest
+      @earlier_cookies = [] # the names of those that earlier code sets for a replay too
       @has_secret = false
       @current = nil
     end
@@ -28,6 +31,7 @@ class PgIdempotency
     # Restores the request as the client sent it, and gives it a new request.idempotency.
     def prepare(claim:, attempt:, steps: nil, own_commits: nil)
       @request.reset
+      @earlier_cookies = Cookies.names(@env, @env['action_controller.instance']&.response)
       @has_secret = @rules.one_time_secret
       on_secret = -> { @has_secret = true }
       context = Context.new(@options, claim: claim, attempt: attempt, steps: steps,
@@ -62,18 +66,25 @@ class PgIdempotency
       { status: status, incomplete: true, temporary: (true if is_temporary) }.compact
     end
 
-    # Call stored when the server has stored the response. Warns of a guest's cookie that a retry
-    # will not get.
+    # Call stored when the server has stored the response. Warns of a cookie that a retry will not
+    # get, unless an empty replay_cookies says that the route needs none.
     def stored(response)
-      return if !@for_guest || @rules.replay_cookies
+      return if @has_secret || @rules.replay_cookies&.empty?
 
-      @log.warn(GUEST_COOKIE) if Cookies.all(@env, response).any? || @request.session_changed?
+      name = (cookies_set_by(response) - @earlier_cookies - @rules.replay_cookies.to_a).first
+      @log.warn(format(DROPPED_COOKIE, Log.quoted(name)), topic: DROPPED_COOKIE) if name
     end
 
     # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class} #{@log.route}>"
 
     private
+
+    # A session that nobody has loaded is unchanged, and loading it could cost a query.
+    def cookies_set_by(response)
+      has_new_session = @env['rack.session'].try(:loaded?) && @request.session_changed?
+      [*Cookies.names(@env, response), *(Compat.session_cookie_name(@env) if has_new_session)]
+    end
 
     def temporary?(status) = @rules.temporary_statuses&.include?(status)
 

@@ -29,6 +29,13 @@ class PgIdempotency
             "#{adapter.adapter_name}. Name a class that connects to PostgreSQL in connection_class."
     end
 
+    # The quoted name of the role that runs our statements.
+    def role
+      pool.with_connection { |adapter| Driver.new(Compat.raw_connection_of(adapter)).role }
+    rescue ActiveRecord::ActiveRecordError, PG::Error
+      PG::Connection.quote_ident(pool.db_config.configuration_hash[:username].to_s)
+    end
+
     def open_transactions = Compat.active_connection_of(pool)&.open_transactions || 0
 
     # We discard a lost connection ourselves, because newer versions of Rails do not check a

@@ -13,6 +13,7 @@ class PgIdempotency
     PAGES_MAX = 100
     WARNED_AT_START = Concurrent::Set.new
     ROUTE_LENGTH_MAX = 200
+    VALUE_LENGTH_MAX = 200
     BROAD_PATTERN = "A rule should name the path, because this route's pattern also matches " \
                     'other routes.'.freeze
     ID_IN_PATH = RouteName::ID_IN_PATH # its name in version 1.3
@@ -20,6 +21,12 @@ class PgIdempotency
     def self.printable(text)
       valid = text.to_s.dup.force_encoding(Encoding::UTF_8).scrub
       valid.gsub(/[[:cntrl:]\u2028\u2029]/) { |character| character.dump[1..-2] }
+    end
+
+    # Shortens a value that a client may have chosen, and puts it in quotes that it cannot end.
+    def self.quoted(value)
+      text = value.to_s.dup.force_encoding(Encoding::UTF_8).scrub[0, VALUE_LENGTH_MAX]
+      %("#{text.gsub(/["\\]/) { |character| "\\#{character}" }}")
     end
 
     # Logs the warning once per process. Prefers Rails' logger, because Active Record may not be
@@ -38,13 +45,15 @@ class PgIdempotency
     # A pattern for the option routes that matches this request.
     def route = shortened(RouteName.new(@env))
 
-    # Logs the warning once per route, or once per page if the route has no fixed segment.
-    def warn(text)
-      lines, line = line_of(text)
-      return if lines.include?(line)
+    # Logs the warning once per route, or once per page if the route has no fixed segment. Texts
+    # with the same topic count as one warning.
+    def warn(text, topic: text)
+      lines, known = line_of(topic)
+      return if lines.include?(known)
 
+      line = topic == text ? known : line_of(text).last
       WARNED.clear if WARNED.size >= WARNED_MAX
-      logger.warn(line) if lines.add?(line)
+      logger.warn(line) if lines.add?(known)
     end
 
     def warned?(text) = line_of(text).then { |lines, line| lines.include?(line) }

@@ -9,7 +9,8 @@
 #   connection_class           the class that calls connects_to for the database with the keys
 #   create_principals          with false, unknown users get a 401 and are not added to principals
 #   action                     a function that names the operation, by default its method and path
-#   on_event                   gets each Event of a keyed request: kind, action, status and error
+#   on_event                   gets each Event of a keyed request: kind, action, status, error
+#                              and detail
 require 'pg_idempotency/routes'
 
 class PgIdempotency

@@ -2,6 +2,7 @@
 require 'json'
 require 'pg_idempotency/check_statements'
 require 'pg_idempotency/driver'
+require 'pg_idempotency/failure'
 require 'pg_idempotency/turns'
 
 class PgIdempotency
@@ -10,11 +11,17 @@ class PgIdempotency
     MISSING = 'The functions in this database are missing, or older than the gem pg_idempotency. ' \
               'Run "rails generate pg_idempotency:install" and "rails db:migrate", or call ' \
               'PgIdempotency.install(connection) in a migration.'.freeze
+    NOT_GRANTED = 'The role %<role>s may not use pg_idempotency (%<message>s). Run as an ' \
+                  'administrator: GRANT idempotency_app TO %<role>s; If that role was created ' \
+                  'after the installation, install again, which grants its privileges.'.freeze
+    # A schema that the role may not use comes last. Its first use then fails with 42501, so a
+    # missing grant does not look like a missing installation.
     FIND_SCHEMA = <<~SQL.freeze
       SELECT pronamespace::regnamespace::text
       FROM pg_catalog.pg_proc
-      WHERE proname = 'idempotency_open' AND pg_catalog.has_schema_privilege(pronamespace, 'USAGE')
-      ORDER BY pg_catalog.pg_function_is_visible(oid) DESC,
+      WHERE proname = 'idempotency_open'
+      ORDER BY pg_catalog.has_schema_privilege(pronamespace, 'USAGE') DESC,
+        pg_catalog.pg_function_is_visible(oid) DESC,
         pronamespace::regnamespace::text = 'idempotency' DESC
       LIMIT 1
     SQL
@@ -47,10 +54,15 @@ class PgIdempotency
 
       def replay? = self.next == 'skip' || headers.key?('Idempotent-Replay')
 
-      # Whether the key belongs to another request. The status of that problem is a setting.
-      def reuse?
-        self.next == 'send' && !replay? && JSON.parse(body)['code'] == 'idempotency_key_reuse'
+      # The code of the server's problem, or nil if the reply has no response of that kind.
+      def problem_code
+        return unless status && body && !replay? && %w[send wait watch].include?(self.next)
+
+        JSON.parse(body)['code']
       end
+
+      # Whether the key belongs to another request. The status of that problem is a setting.
+      def reuse? = self.next == 'send' && problem_code == 'idempotency_key_reuse'
     end
 
     # Yields the members for idempotency_open and whether this is the second call, and returns the
@@ -71,8 +83,18 @@ class PgIdempotency
 
       store = new(lease.driver(log))
       FIRST_USE.synchronize { pool.idempotency_store ||= store }
+    rescue PG::Error => e
+      log_missing_grant(e, lease, log)
+      raise
     ensure
       lease.release
+    end
+
+    # Logs the remedy if the error is a missing privilege. Pass only errors of our own statements,
+    # after their transaction has ended.
+    def self.log_missing_grant(error, lease, log)
+      failure = Failure.of(error)
+      log.error(format(NOT_GRANTED, role: lease.role, message: failure.message)) if failure&.denied?
     end
 
     # The turns of the requests that this process runs in this database.
@@ -96,6 +118,9 @@ class PgIdempotency
     # database is asked again on each call, so an update needs no restart.
     def check_version(lease, log)
       checks(lease.driver(log), needed: true) unless @checks
+    rescue PG::Error => e
+      Store.log_missing_grant(e, lease, log)
+      raise
     ensure
       lease.release
     end

@@ -103,6 +103,14 @@ class PgIdempotency
         end
       end
 
+      # Whether retries get outcome_unknown, given the facts for idempotency_close and its reply.
+      def outcome_unknown?(facts, reply)
+        return reply.problem_code == 'outcome_unknown' if reply.next == 'watch' && reply.status
+        return false if facts[:status] < 500 || facts[:temporary]
+
+        reply.next == 'send' || facts_of_mark == { marked: true }
+      end
+
       # Call abandon when the key cannot be closed. Late writes still mark it until a retry may take
       # over.
       def abandon

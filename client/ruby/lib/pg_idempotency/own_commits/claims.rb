@@ -60,6 +60,7 @@ class PgIdempotency
         driver = @lease.driver(@log)
         driver.healthy? ? open_enclosed(driver, statement) : open_and_commit(driver, statement)
       rescue StandardError => e
+        Store.log_missing_grant(e, @lease, @log)
         raise unless @retry.temporary?(e)
 
         @retry.pause
