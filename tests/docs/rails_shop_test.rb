@@ -1,4 +1,4 @@
-# The claims of docs/packages.md about the tests of Rails. tests/docs/packages.sh runs them in the
+# The claims of docs/production.md about the tests of Rails. tests/docs/packages.sh runs them in the
 # application of the README.
 require 'test_helper'
 

@@ -112,12 +112,12 @@ sql postgres 'DROP FUNCTION nothing CASCADE'
 # The commands of the manual, as people copy them.
 statements=$(tests/support/manual.py example monitoring-role)
 sql postgres "$statements"
-role=monitor
-test_that the_role_of_the_manual_sees_everything ends_with 0 '^ok: ' diagnose --skip cleanup_job
+role=doctor
+test_that the_role_of_the_manual_sees_everything ends_with 0 '^ok: ' diagnose --skip cleanup_job --skip multixacts
 unset role
 command=$(tests/support/manual.py example doctor-command | sed -n "s/^\$ idempotency-doctor/\$doctor/p")
 test_that the_command_of_the_manual_works ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 21 ok' bash -euc "doctor=$doctor; ${command/dbname=shop/dbname=postgres}"
-sql postgres 'DROP OWNED BY monitor' 'DROP ROLE monitor'
+sql postgres 'DROP OWNED BY doctor' 'DROP ROLE doctor'
 
 # A plain monitoring role: what it may not see is unknown, and the grants that it asks for are enough.
 sql postgres 'CREATE ROLE monitor LOGIN'

@@ -1,0 +1,413 @@
+"""Runs each command of docs/production.md as the role that the page names, never as a superuser."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import manual
+import psycopg
+import pytest
+from managed_server import FLASK_SHOP, ROOT, Service, Shop
+from pg_idempotency.installation import script
+from psycopg.errors import InsufficientPrivilege
+
+PARTS: list[manual.Part] = manual.parts("docs/production.md")
+KEY = "6f1d2c3b-4a59-4e68-9b7a-0c1d2e3f4a5b"  # the UUIDv4 of the page
+Start = Callable[..., Service]
+
+
+def code(name: str) -> str:
+    """The code of the page that has this label, or else begins with these words."""
+    (text,) = {part.text for part in PARTS if is_named(part, name)}
+    return str(text)
+
+
+def is_named(part: manual.Part, name: str) -> bool:
+    return part.label == name if part.label else f"{part.text} ".startswith(f"{name} ")
+
+
+@pytest.fixture(scope="module")
+def host() -> Iterator[str]:
+    cluster = ROOT / "tests/support/cluster.sh"
+    with tempfile.TemporaryDirectory() as folder:
+        os.chmod(folder, 0o755)
+        subprocess.run([cluster, "start", f"{folder}/c"], check=True)
+        yield f"{folder}/c"
+        subprocess.run([cluster, "stop", f"{folder}/c"], check=True)
+
+
+@pytest.fixture
+def bare_shop(host: str, tmp_path: Path) -> Shop:
+    """It has only the application's own table."""
+    shop = Shop(host, tmp_path, code("SET search_path"))
+    shop.reset_server()
+    shop.sql("migrations", "CREATE TABLE public.ledger (entry text); GRANT ALL ON ledger TO app")
+    return shop
+
+
+@pytest.fixture
+def shop_with_roles(bare_shop: Shop) -> Shop:
+    create_roles(bare_shop)
+    return bare_shop
+
+
+@pytest.fixture
+def shop(shop_with_roles: Shop) -> Shop:
+    """It has followed the sections Roles and Migrations."""
+    install(shop_with_roles)
+    shop_with_roles.sql("migrations", code("production-grants"))
+    return shop_with_roles
+
+
+@pytest.fixture
+def start(bare_shop: Shop) -> Iterator[Start]:
+    services: list[Service] = []
+
+    def start_service(last_rule: str = "") -> Service:
+        services.append(Service(bare_shop, last_rule))
+        return services[-1]
+
+    yield start_service
+    for service in services:
+        service.kill()
+
+
+def create_roles(shop: Shop) -> None:
+    shop.sql("admin", code("production-roles"))
+    shop.sql("admin", code("packages-grant"))
+
+
+def install(shop: Shop) -> None:
+    """Runs the SQL that the packages send, which is quicker than any of their commands."""
+    shop.sql("migrations", script("idempotency"), autocommit=False)
+
+
+def is_usable(shop: Shop) -> bool:
+    """Whether the service can use the installation, which is the SQL-only one."""
+    [(version, may_insert)] = shop.sql("app", code("packages-privileges"))
+    extensions = shop.sql("app", "SELECT extname FROM pg_extension")
+    return bool(version and may_insert) and extensions == [("plpgsql",)]
+
+
+def ledger(shop: Shop) -> list[str]:
+    return [entry for (entry,) in shop.sql("app", "SELECT entry FROM ledger")]
+
+
+def outcome(shop: Shop) -> str:
+    [row] = shop.sql("support", code("production-lookup"))
+    return str(row[0])
+
+
+def open_cases(shop: Shop) -> int:
+    [(cases, _)] = shop.sql("monitor", code("production-open-cases"))
+    return int(cases)
+
+
+# The page.
+
+
+def test_each_command_of_the_page_is_in_a_test() -> None:
+    """Code in a sentence is a mere name unless it has a space or assigns a value."""
+    used = re.findall(r'\bcode\("([^"]+)"\)', Path(__file__).read_text())
+    commands = [
+        part
+        for part in PARTS
+        if part.kind not in ("heading", "table") and re.search("[ =(]", part.text)
+    ]
+    assert len(commands) > 25
+    assert [part.text for part in commands if not any(is_named(part, name) for name in used)] == []
+
+
+def test_page_defines_each_event_of_the_packages() -> None:
+    defined = {kind for row in manual.rows("production-events") for kind in row[0].split(", ")}
+    types = (ROOT / "client/node/index.d.ts").read_text()
+    union = types.split("export interface Event {")[1].split(";")[0]
+    assert defined == set(re.findall(r"'(\w+)'", union))
+
+
+# Roles.
+
+
+def test_roles_that_come_too_late_need_another_installation(bare_shop: Shop) -> None:
+    install(bare_shop)
+    create_roles(bare_shop)
+    with pytest.raises(InsufficientPrivilege):
+        is_usable(bare_shop)
+    install(bare_shop)
+    assert is_usable(bare_shop)
+
+
+def test_missing_grant_alerts_and_names_its_remedy(shop: Shop, start: Start) -> None:
+    shop.sql("admin", "REVOKE idempotency_app FROM app")
+    service = start()
+    assert service.post("/refunds", KEY).status == 500
+    assert code("packages-grant") in service.log.read_text()
+    shop.sql("admin", code("packages-grant"))
+    assert service.post("/refunds", KEY).status == 201
+    assert service.next_line().startswith("failed 500 ")
+
+
+@pytest.mark.parametrize("role", ["support", "monitor"])
+def test_staff_can_neither_read_responses_nor_change_keys(shop: Shop, role: str) -> None:
+    ids = f"'{KEY}', '{KEY}'"
+    for statement in (
+        "SELECT response_body FROM idempotency_keys",
+        "DELETE FROM idempotency_keys",
+        f"SELECT idempotency_find_request({ids})",
+        f"SELECT idempotency_release({ids})",
+        f"SELECT idempotency_resolve({ids}, 201)",
+        code("production-open-cases") if role == "support" else code("production-lookup"),
+    ):
+        with pytest.raises(InsufficientPrivilege):
+            shop.sql(role, statement)
+
+
+def test_grants_survive_an_update(shop: Shop) -> None:
+    shop.sql("migrations", "COMMENT ON FUNCTION idempotency_version IS 'of another build'")
+    install(shop)
+    assert (outcome(shop), open_cases(shop)) == ("not_found", 0)
+
+
+# Migrations. The projects for Django and Rails also run their part of "Your own tests".
+
+
+def test_node_installs(shop_with_roles: Shop) -> None:
+    shop = shop_with_roles
+    shop.write("package.json", "{}")
+    options = "--prefer-offline --no-audit --install-links"
+    shop.shell("migrations", f"npm install {options} pg {ROOT}/client/node")
+    shop.shell("migrations", code("node-check"))
+    assert is_usable(shop)
+
+
+def test_django_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) -> None:
+    shop = shop_with_roles
+    shop.shell("migrations", "/usr/bin/python3 -m django startproject shop .")
+    shutil.copytree(ROOT / "tests/docs/django_shop", shop.folder / "shop", dirs_exist_ok=True)
+    settings = (
+        "DATABASES = {'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': 'shop'}}\n"
+        "INSTALLED_APPS += ['shop']\n"
+    )
+    shop.write("shop/settings.py", settings + manual.example("django-settings"), "a")
+    shop.write("shop/tests.py", code("django-test"))
+    shop.shell("migrations", "/usr/bin/python3 manage.py makemigrations shop")
+    shop.shell("migrations", "/usr/bin/python3 " + code("django-check"))
+    assert is_usable(shop)
+    assert "Ran 1 test" in shop.shell("migrations", "/usr/bin/python3 manage.py test")
+
+
+def test_rails_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) -> None:
+    shop = shop_with_roles
+    options = "--minimal --skip-bundle --skip-git --skip-listen"
+    shop.shell("migrations", f"rails new . --api --database postgresql {options}")
+    gems = [f"gem '{name}', require: false\n" for name in ("activerecord", "pg", "railties")]
+    shop.write("Gemfile", "".join(gems) + f"gem 'pg_idempotency', path: '{ROOT}/client/ruby'\n")
+    shop.write(
+        "config/database.yml",
+        "development: {adapter: postgresql, database: shop}\n"
+        "test: {adapter: postgresql, database: shop_test}\n",
+    )
+    shop.shell("migrations", "bundle install --local; " + code("rails-check"))
+    assert is_usable(shop)
+
+    shop.shell("migrations", "bin/rails generate resource order sku quantity:integer")
+    shop.write("app/controllers/orders_controller.rb", manual.example("ruby-hello"))
+    shop.write("test/retry_test.rb", code("rails-test"))
+    setting = code("rails-fixtures") + " if Rails::VERSION::MAJOR >= 7"
+    shop.write("config/environments/test.rb", f"Rails.application.configure {{ {setting} }}", "a")
+    tests = "bin/rails db:create db:migrate; PARALLEL_WORKERS=1 bin/rails test"
+    assert re.search("1 runs, .* 0 failures, 0 errors", shop.shell("migrations", tests))
+
+
+@pytest.fixture
+def alembic_shop(shop_with_roles: Shop) -> Shop:
+    shop = shop_with_roles
+    url = "sqlalchemy.url = postgresql+psycopg2://"
+    shop.shell("migrations", "/usr/bin/python3 -m alembic init db")
+    shop.shell("migrations", f"sed -i 's|^sqlalchemy.url.*|{url}|' alembic.ini")
+    header = "revision, down_revision = 'keys', None\n"
+    shop.write("db/versions/keys.py", header + manual.example("alembic-revision"))
+    return shop
+
+
+def test_alembic_installs(alembic_shop: Shop) -> None:
+    command = "/usr/bin/python3 -m " + code("alembic-upgrade")
+    assert "Warning" not in alembic_shop.shell("migrations", command)
+    assert is_usable(alembic_shop)
+
+
+def test_alembic_prints_a_script_that_installs(alembic_shop: Shop) -> None:
+    alembic_shop.shell("migrations", "/usr/bin/python3 -m " + code("alembic-sql") + " >review.sql")
+    alembic_shop.shell("migrations", "psql -X -v ON_ERROR_STOP=1 -f review.sql")
+    assert is_usable(alembic_shop)
+
+
+# Cleanup.
+
+
+@pytest.fixture
+def shop_with_expired_key(shop: Shop, start: Start) -> Shop:
+    assert start().post("/refunds", KEY).status == 201
+    shop.sql("app", "UPDATE idempotency_keys SET expires_at = now() - interval '1 hour'")
+    return shop
+
+
+def keys(shop: Shop) -> int:
+    return len(shop.sql("app", "SELECT key FROM idempotency_keys"))
+
+
+def test_line_of_the_crontab_deletes_expired_keys(shop_with_expired_key: Shop) -> None:
+    command = code("production-crontab").split(maxsplit=5)[5]
+    assert "keys deleted: 1" in shop_with_expired_key.shell("nobody", command)
+    assert keys(shop_with_expired_key) == 0
+
+
+def test_job_with_sqlalchemy_needs_autocommit(shop_with_expired_key: Shop) -> None:
+    shop = shop_with_expired_key
+    job = (
+        "from sqlalchemy import create_engine\n"
+        "with create_engine('postgresql+psycopg2://', {}).begin() as connection:\n"
+        "    connection.exec_driver_sql({!r})\n"
+    )
+    shop.write("job.py", job.format("", code("packages-cleanup")))
+    assert "invalid transaction termination" in shop.shell("cleaner", "/usr/bin/python3 job.py", 1)
+    assert keys(shop) == 1
+    shop.write("job.py", job.format(code("isolation_level='AUTOCOMMIT'"), code("packages-cleanup")))
+    shop.shell("cleaner", "/usr/bin/python3 job.py")
+    assert keys(shop) == 0
+
+
+def test_cleanup_in_a_transaction_raises_a_documented_sqlstate(shop: Shop) -> None:
+    with pytest.raises(psycopg.Error) as raised:
+        shop.sql("cleaner", code("packages-cleanup"), autocommit=False)
+    assert re.search(
+        f"{raised.value.sqlstate} .*idempotency_cleanup", manual.prose("docs/errors.md")
+    )
+
+
+# Alerts, tickets and cases.
+
+
+@pytest.fixture
+def failed_service(shop: Shop, start: Start) -> Service:
+    """Its refund has raised an error after the first commit."""
+    service = start()
+    assert service.post("/refunds", KEY, fault="raise").status == 500
+    return service
+
+
+def test_failure_after_a_write_raises_both_alerts(shop: Shop, failed_service: Service) -> None:
+    assert open_cases(shop) == 1
+    assert failed_service.post("/refunds", KEY).status == 409
+    assert failed_service.kill()[1:] == [
+        "not_stored 500 None",
+        "failed 500 outcome_unknown",
+        "refused 409 outcome_unknown",
+    ]
+
+
+def test_log_names_the_user_of_a_listed_case(shop: Shop, failed_service: Service) -> None:
+    [(principal_id, key, *_)] = shop.sql("app", code("SELECT * FROM"))
+    assert f'principal_id {principal_id}, key {key}, user "42"' in failed_service.log.read_text()
+
+
+def test_ticket_finds_a_request_only_for_its_own_sender(shop: Shop, start: Start) -> None:
+    assert start().post("/refunds", KEY).status == 201
+    assert outcome(shop) == "completed"
+    for argument in (code("tenant =>"), code("guest =>")):
+        [row] = shop.sql("support", code("production-lookup").replace("')", f"', {argument})"))
+        assert row[0] == "not_found"
+
+
+def test_retry_of_a_released_case_runs(shop: Shop, failed_service: Service) -> None:
+    shop.sql("app", "DELETE FROM ledger")
+    assert shop.sql("app", code("own-commits-release")) == [(True,)]
+    assert failed_service.post("/refunds", KEY) == (201, {"refund": 1}, False)
+    assert (ledger(shop), open_cases(shop)) == (["refund", "receipt"], 0)
+
+
+def test_case_can_outlive_a_weekend(shop: Shop, start: Start) -> None:
+    shop.sql("migrations", code("SELECT idempotency_configure('unknown_outcome_ttl',"))
+    assert start().post("/refunds", KEY, fault="raise").status == 500
+    shop.sql("app", "UPDATE idempotency_keys SET expires_at = expires_at - interval '4 days'")
+    shop.sql("cleaner", code("packages-cleanup"))
+    assert outcome(shop) == "unknown"
+
+
+# Your own tests.
+
+
+def test_fixture_lets_a_second_run_pass(shop: Shop) -> None:
+    shutil.copytree(FLASK_SHOP, shop.folder, dirs_exist_ok=True)
+    tests = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 /usr/bin/python3 -m pytest retry_check.py"
+    shop.shell("app", tests)
+    assert "1 failed" in shop.shell("app", tests, status=1)
+    shop.write("conftest.py", code("production-fixture"))
+    assert "1 passed" in shop.shell("app", tests)
+    shop.sql("app", code("packages-forget-keys"))
+    assert keys(shop) == 0
+
+
+# Switching off and removal.
+
+
+def test_switch_ignores_stored_keys_until_it_is_removed(shop: Shop, start: Start) -> None:
+    assert not start().post("/refunds", KEY).is_replay
+    assert not start(code("'/**':")).post("/refunds", KEY).is_replay
+    assert start().post("/refunds", KEY).is_replay
+    assert ledger(shop).count("refund") == 2
+
+
+def test_steps_run_again_with_new_keys_when_switched_off(shop: Shop, start: Start) -> None:
+    service = start(code("'/**':"))
+    first, retry = (service.post("/payments", KEY) for _ in range(2))
+    assert (first.status, retry.status) == (201, 201)
+    assert first.body["provider_key"] != retry.body["provider_key"]
+    assert (ledger(shop), keys(shop)) == (["payment", "payment"], 0)
+
+
+def test_removal_leaves_only_the_tables_of_the_application(shop: Shop) -> None:
+    shop.sql("migrations", "SELECT idempotency_configure('key_format', 'text')")
+    shop.sql("migrations", code("packages-reset-setting"))
+    assert shop.sql("app", "SELECT idempotency_setting('key_format')") == [("uuidv7",)]
+    shop.sql("migrations", code("packages-drop-schema"))
+    left = """
+        SELECT relname FROM pg_class WHERE relowner = 'migrations'::regrole AND relkind IN ('r', 'v')
+        UNION ALL SELECT proname FROM pg_proc WHERE proowner = 'migrations'::regrole"""
+    assert shop.sql("app", left) == [("ledger",)]
+
+
+# The whole story.
+
+
+def test_request_of_a_killed_service_is_seen_found_and_settled(shop: Shop, start: Start) -> None:
+    service = start()
+    client = service.send("/refunds", KEY, fault="hang")
+    while service.next_line() != "between the commits":
+        pass
+    service.kill()
+    with pytest.raises(ConnectionError):
+        client.getresponse()
+    assert (ledger(shop), outcome(shop), open_cases(shop)) == (["refund"], "in_progress", 0)
+
+    # The alert comes without a retry, once the request no longer counts as running.
+    shop.sql("migrations", "SELECT idempotency_configure('takeover_after', '1 second')")
+    deadline = time.monotonic() + 60
+    while open_cases(shop) == 0:
+        assert time.monotonic() < deadline, "the alert has not come"
+        time.sleep(0.05)
+    assert outcome(shop) == "unknown"
+    service = start()
+    refusal = service.post("/refunds", KEY)
+    assert (refusal.status, refusal.body["code"]) == (409, "outcome_unknown")
+
+    shop.sql("app", code("own-commits-resolve"))
+    assert service.post("/refunds", KEY) == (201, {"refund": 17}, True)
+    assert (ledger(shop), outcome(shop), open_cases(shop)) == (["refund"], "settled", 0)
