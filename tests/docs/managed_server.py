@@ -17,7 +17,7 @@ Rows = list[tuple[Any, ...]]
 
 
 class Shop:
-    """The database shop, and a folder for the application. Each call names the role that it uses."""
+    """The database shop, and a folder for the application. Each call names its role."""
 
     def __init__(self, host: str, folder: Path, first_statement: str) -> None:
         self.host = host

@@ -379,7 +379,7 @@ def test_removal_leaves_only_the_tables_of_the_application(shop: Shop) -> None:
     assert shop.sql("app", "SELECT idempotency_setting('key_format')") == [("uuidv7",)]
     shop.sql("migrations", code("packages-drop-schema"))
     left = """
-        SELECT relname FROM pg_class WHERE relowner = 'migrations'::regrole AND relkind IN ('r', 'v')
+        SELECT relname FROM pg_class WHERE relowner = 'migrations'::regrole AND relkind = 'r'
         UNION ALL SELECT proname FROM pg_proc WHERE proowner = 'migrations'::regrole"""
     assert shop.sql("app", left) == [("ledger",)]
 

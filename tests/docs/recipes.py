@@ -62,7 +62,6 @@ def current_recipes():
         "Give an AI agent a tool": [file("agent_tool.mjs")],
         "Sell to AI agents": [sql("recipes-checkout-keys"), file("agent_checkout.py")],
         "Write an outbox": [file("outbox.mjs")],
-        "See if it happened": [sql("recipes-did-it-happen")],
     }
 
 
@@ -486,6 +485,7 @@ def write_an_outbox(folder, db):
 
 
 def see_if_it_happened(_, db):
+    """Only the released pages have this recipe."""
     (_, function), = BLOCKS["See if it happened"]
     db.execute(function)
     user, = db.execute("INSERT INTO principals VALUES (idempotency_key('user', 'support')) RETURNING id").fetchone()
@@ -511,8 +511,7 @@ def see_if_it_happened(_, db):
     assert {said(name) for name in refused} == {"refused"}
     # A request that failed, one that never came, a key with a typing error, and an unknown user.
     assert {said(name) for name in (request(503), key(), "0189")} | {said(key(), uuid.uuid4())} == {"not known yet"}
-    if sys.argv[1:]:  # today's recipe refuses an empty key
-        assert said("") == "not known yet"
+    assert said("") == "not known yet"
 
 
 def install(folder):
