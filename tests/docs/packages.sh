@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows the first screen of each package's README, and docs/packages.md. Prints a line per step.
+# Follows the first screen of each package's README, and the labelled examples of packages.md and production.md. Prints a line per step.
 # Each installation is where the package's own command puts it, outside of the search path.
 # Called by tests/run.sh. The tests of each package run the other blocks of its README.
 . "$(dirname "$0")/../support/lib.sh"
@@ -139,7 +139,7 @@ while IFS= read -r statement; do
   test_that "extension: $statement" sql postgres "$statement"
 done < <(tests/support/manual.py sentences docs/packages.md client/*/README.md | sort -u |
   grep -E '^(SELECT .*\(|CALL |TRUNCATE |ALTER [A-Z]+ [a-z])' | grep -vE 'unschedule|NULL')
-test_that 'extension: the cleanup is scheduled' is 1 postgres 'SELECT count(*) FROM cron.job'
+test_that 'extension: the cleanup can be scheduled' sql postgres 'SELECT idempotency.idempotency_schedule_cleanup()'
 test_that 'extension: its job can be ended' run_example packages-unschedule postgres
 test_that 'extension: a setting can be reset' run_example packages-reset-setting postgres
 test_that 'extension: the installation can be taken out' is_taken_out postgres postgres

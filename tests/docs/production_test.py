@@ -30,7 +30,9 @@ def code(name: str) -> str:
 
 
 def is_named(part: manual.Part, name: str) -> bool:
-    return part.label == name if part.label else f"{part.text} ".startswith(f"{name} ")
+    if part.label:
+        return bool(part.label == name)
+    return f"{part.text} ".startswith(f"{name} ")
 
 
 @pytest.fixture(scope="module")
