@@ -47,6 +47,11 @@ export function signInLate(request) {
   if (user) lateUsers.set(request, user);
 }
 
+/** @param {import('pg-idempotency').Event} event */
+function onEvent({ event, status = 0, detail = '' }) {
+  console.error(`conformance event: ${event} ${status} ${detail}`);
+}
+
 /**
  * Returns the routes, each with its name and the functions of idempotency().
  * @param {(request: any) => string | null | undefined} principal
@@ -63,6 +68,7 @@ export function routesWith(principal) {
       principal: (request) => lateUsers.get(request) ?? principal(request),
       guest,
       tenant,
+      onEvent,
       action: () => `conformance.${name}`,
       ...options,
     }),
