@@ -1,10 +1,16 @@
 'use strict';
 // One request: finds its user and its key, and runs it until it has its one response.
 const { Context } = require('./exchange/context.js');
-const { Handler } = require('./exchange/handler.js');
+const { ExcludedSteps } = require('./exchange/excluded_steps.js');
+const { Handler, isOurFailure } = require('./exchange/handler.js');
 const { KeyedRequest } = require('./exchange/keyed_transaction.js');
 const { OwnCommitsRequest } = require('./exchange/own_commits.js');
-const { contentTooLarge, problem, unavailable } = require('./exchange/responses.js');
+const {
+  contentTooLarge,
+  problem,
+  reportedStatusOf,
+  unavailable,
+} = require('./exchange/responses.js');
 const { Route } = require('./exchange/route.js');
 const { respondWithoutKey } = require('./exchange/unkeyed.js');
 const { endBody, fingerprintsOf, hasStream, snapshotOf } = require('./http/body.js');
@@ -79,13 +85,29 @@ async function senderOf(options, request, route) {
     try {
       return option === 'guest' ? guestOf(id) : textOfId(id, option);
     } catch (error) {
-      throw route.logged(error);
+      route.report('failed', { status: 500, error });
+      throw error;
     }
   };
   const user = await ask('principal');
   if (user !== undefined) return { user, tenant: await ask('tenant') };
   const guest = await ask('guest');
   return guest === undefined ? {} : { user: guest, tenant: await ask('tenant'), guest: true };
+}
+
+/**
+ * The rules of a request. It reports a wrong rule that a function of the application returns.
+ * @param {Shared} shared
+ * @param {Request} request
+ */
+function rulesOf({ options, rulesFor }, request) {
+  const rules = rulesFor(request);
+  if (!(rules instanceof Promise)) return rules;
+  return rules.catch((error) => {
+    const route = new Route(options, request, { rules: {}, isIgnored: true });
+    if (isOurFailure(error)) route.report('failed', { status: 500, error });
+    throw error;
+  });
 }
 
 /**
@@ -124,7 +146,7 @@ class Exchange {
    */
   static begin(shared, request) {
     meet(shared, request);
-    return andThen(shared.rulesFor(request), (rules) => {
+    return andThen(rulesOf(shared, request), (rules) => {
       const isIgnored = ignores(shared, request, rules);
       const route = new Route(shared.options, request, { rules, isIgnored });
       const asked = isIgnored ? {} : senderOf(shared.options, request, route);
@@ -145,7 +167,9 @@ class Exchange {
     if (user !== undefined)
       this.#principal = guest ? principalOfGuests(tenant) : principalOf(user, tenant);
     this.#formKeys = keysInForm(request).map(passable);
-    this.#context = new Context(route, this.#principal);
+    const context = new Context(route, this.#principal);
+    if (route.rules.exclude) context.excludedSteps = new ExcludedSteps({ shared, route, context });
+    this.#context = context;
     this.#identity = this.#findIdentity(sender);
     request.idempotency = this.#context.idempotency;
   }
@@ -200,6 +224,15 @@ class Exchange {
   }
 
   /**
+   * Reports and returns an error that keeps the adapter from calling respond().
+   * @param {unknown} error
+   */
+  logged(error) {
+    this.#route.report('failed', { status: 500, error });
+    return error;
+  }
+
+  /**
    * Resolves with the response to send, unless the handler leaves the request to others.
    * @param {import('./exchange/handler.js').Adapter} adapter
    * @returns {Promise<Result>}
@@ -228,7 +261,10 @@ class Exchange {
       else result = await respondWithoutKey(parts, this.#principal);
     } catch (error) {
       result = await handler.respondToError(error);
+      // With a key, an error of the handler has had its response already, so this error is ours.
+      if (identity && reportedStatusOf(result) >= 500) route.logged(error);
     }
+    route.onResponse(reportedStatusOf(result));
     showAbort?.(handler.isInterrupted);
     endBody(request, { isPassedOn: result === 'passed' });
     if (result !== 'passed') this.#warnOfGaps(result.followsException ? 500 : result.status);
@@ -342,4 +378,4 @@ class Exchange {
 /** Whether this code runs in a handler that another wrapper protects already. */
 const isProtected = () => isInside() || scope.getStore()?.attempt?.hasResponded === false;
 
-module.exports = { Exchange, isProtected, isWrite };
+module.exports = { Exchange, isProtected, isWrite, rulesOf };

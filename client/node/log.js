@@ -1,5 +1,5 @@
 'use strict';
-// Warnings, and text from clients in the log.
+// Warnings, errors that need a person, and text from clients in the log.
 
 const ROUTES_MAX = 200;
 const PAGES_MAX = 200;
@@ -16,6 +16,8 @@ const warned = new Map();
  * @type {Map<string, Set<string>>}
  */
 const warnedPages = new Map();
+/** @type {WeakSet<object>} */
+const loggedErrors = new WeakSet();
 
 /**
  * A text that cannot begin a new line in a log, or control a terminal.
@@ -38,8 +40,11 @@ function withoutIds(route) {
     .join('/');
 }
 
-/** @param {string} route */
-const shown = (route) => printable(route).slice(0, LENGTH_MAX);
+/** @param {string} text */
+const shown = (text) => printable(text).slice(0, LENGTH_MAX);
+
+/** @param {string} text */
+const quoted = (text) => JSON.stringify(shown(text));
 
 /**
  * @param {Set<string> | undefined} known
@@ -79,13 +84,28 @@ function remember(known, { text, name, max }) {
  * @param {string} route
  * @param {string} text
  * @param {string} [page] from pageOf()
+ * @param {string} [topic] makes texts that differ count as one warning
  */
-function warn(route, text, page) {
-  if (!isNews(route, text, page)) return;
+function warn(route, text, page, topic = text) {
+  if (!isNews(route, topic, page)) return;
   const subject = page === undefined ? shown(route) : withPage(route, page);
-  remember(warned, { text, name: withoutIds(shown(route)), max: ROUTES_MAX });
-  if (page !== undefined) remember(warnedPages, { text, name: subject, max: PAGES_MAX });
+  remember(warned, { text: topic, name: withoutIds(shown(route)), max: ROUTES_MAX });
+  if (page !== undefined) remember(warnedPages, { text: topic, name: subject, max: PAGES_MAX });
   process.emitWarning(`pg-idempotency: ${subject} ${text}`);
 }
 
-module.exports = { isNews, printable, warn };
+/**
+ * Logs an error that a person has to act on. It does not rely on the option onEvent, because a
+ * function for metrics would drop the message.
+ * @param {Error} error
+ */
+function logError(error) {
+  loggedErrors.add(error);
+  console.error(error.message);
+  return error;
+}
+
+/** @param {any} error */
+const isLogged = (error) => loggedErrors.has(error);
+
+module.exports = { isLogged, isNews, logError, printable, quoted, shown, warn };

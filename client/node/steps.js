@@ -127,13 +127,14 @@ class Steps {
  * An error of another service is not the final response: a 409 of a bank can mean that its key is
  * in use. An error with the member expose is one that the handler has made for its client.
  * @param {any} error
+ * @param {import('./exchange/route.js').Route} route
  */
-function unfinished(error) {
+function unfinished(error, route) {
   const wouldBeFinal = (error?.status ?? error?.statusCode) < 500 && !error.expose;
-  if (!wouldBeFinal) return error;
+  if (!wouldBeFinal || route.rules.exclude) return error; // an excluded route stores nothing
   const message = 'The request is not finished. Retry later with the same key.';
   const members = { status: 503, statusCode: 503, headers: { 'Retry-After': '1' } };
-  return Object.assign(new Error(message, { cause: error }), members);
+  return route.logged(Object.assign(new Error(message, { cause: error }), members));
 }
 
 /**
@@ -144,12 +145,16 @@ function unfinished(error) {
 const stepsWrapper = (idempotent, keyed) => (/** @type {AnyHandler} */ handler) => {
   const run = async (/** @type {any[]} */ ...args) => {
     const [first, , next] = args;
+    /** @type {Context | undefined} A request that only reads has none. */
+    let context;
     try {
-      await Context.behind((requestOf(first) ?? first).idempotency).beginSteps();
+      context = Context.behind((requestOf(first) ?? first).idempotency);
+      await context.beginSteps();
       return await handler(...args);
-    } catch (error) {
-      if (!next) throw unfinished(error);
-      return next(unfinished(error)); // Express 4 does not wait for handlers
+    } catch (thrown) {
+      const error = context ? unfinished(thrown, context.route) : thrown;
+      if (!next) throw error;
+      return next(error); // Express 4 does not wait for handlers
     }
   };
   const onExpress = idempotent(run);

@@ -1,10 +1,12 @@
 'use strict';
 // The calls of the SQL functions. The library reports facts, and the server says what to do next.
 // docs/protocol.md of pg_idempotency describes their arguments and replies.
+const { logError } = require('./log.js');
 const {
   IS_GONE,
+  MissingGrant,
   NO_FUNCTIONS,
-  findSchema,
+  findFunction,
   installationError,
 } = require('./postgres/installation.js');
 
@@ -64,7 +66,11 @@ const {
 const HAS_OWN_COMMITS = `SELECT count(*) FROM pg_catalog.pg_proc
   WHERE proname = 'idempotency_mark' AND pronamespace = $1::regnamespace`;
 const REPLY = "next, status, headers, pg_catalog.encode(body, 'base64'), claim";
+const CURRENT_ROLE = { text: 'SELECT pg_catalog.quote_ident(current_user)' };
+// A failed transaction answers no question, and its owner still expects to end one.
+const START_AGAIN = { text: 'ROLLBACK AND CHAIN' };
 
+const NO_PRIVILEGE = '42501';
 const NO_TABLE = 'IK005';
 const INVALID_ARGUMENT = '22023';
 const NOT_CLOSED = 'IK002';
@@ -142,6 +148,8 @@ class Store {
   #texts;
   /** The name of idempotency_mark in the schema of the last claim. */
   #mark = '';
+  /** The quoted role that has last looked for our functions. */
+  #role = '';
 
   /** The milliseconds for which a concurrent retry waits. The first request reads the setting. */
   waitTimeout = 10_000;
@@ -166,6 +174,7 @@ class Store {
       if (reply.next === 'run') await transaction.deferred.requireChecks();
       return reply;
     } catch (/** @type {any} */ error) {
+      await this.#checkGrant(error, transaction.connection, [START_AGAIN]);
       throw this.#explained(error);
     }
   }
@@ -181,14 +190,22 @@ class Store {
     const values = [claim, JSON.stringify({ ...response, undone }), body ?? null];
     /** @type {Row} */
     let row = [];
+    let isOwnError = false; // COMMIT can fail too, in a trigger of the application
     /** @type {Statement} */
-    const statement = { name: 'idempotency_close', text, values, onRow: (one) => (row = one) };
+    const statement = {
+      name: 'idempotency_close',
+      text,
+      values,
+      onRow: (one) => (row = one),
+      onError: () => (isOwnError = true),
+    };
     try {
       // COMMIT shares the round trip of a success.
       // The server refuses it if it has not asked for it.
       await (undone ? transaction.undo(statement) : transaction.commit([statement]));
       if (undone && replyOf(row).next === 'commit') await transaction.commit();
     } catch (/** @type {any} */ error) {
+      if (isOwnError) await this.#checkGrant(error, transaction.connection, [START_AGAIN]);
       const next = row.length > 0 ? replyOf(row).next : undefined;
       if (next === 'commit' && error.code === READ_ONLY) {
         throw new Error(
@@ -208,7 +225,12 @@ class Store {
    * @param {Opening} request
    */
   async claim(transactions, request) {
-    const texts = this.#texts ?? (await this.#findFunctions(transactions));
+    const texts =
+      this.#texts ??
+      (await this.#findFunctions(transactions).catch(async (error) => {
+        await this.#checkGrant(error, transactions);
+        throw error;
+      }));
     try {
       return await openWith(request, async (json) => {
         const [row] = await transactions.run(
@@ -219,6 +241,7 @@ class Store {
         return replyOf(row);
       });
     } catch (/** @type {any} */ error) {
+      await this.#checkGrant(error, transactions);
       if (error.code !== INVALID_ARGUMENT || isUnknownMember(error)) throw this.#explained(error);
       const [[count]] = await transactions.run([{ text: HAS_OWN_COMMITS, values: [texts.schema] }]);
       throw count === '0' ? installationError(NO_FUNCTIONS, error) : error;
@@ -237,6 +260,20 @@ class Store {
   }
 
   /**
+   * Commits a mark in a transaction of its own.
+   * @param {ShortTransactions} transactions
+   * @param {Statement[]} statements that end with the mark
+   */
+  async mark(transactions, statements) {
+    try {
+      await transactions.run(statements);
+    } catch (error) {
+      await this.#checkGrant(error, transactions);
+      throw error;
+    }
+  }
+
+  /**
    * Reports the response of a handler with own commits, and commits that.
    * @param {ShortTransactions} transactions
    * @param {{ claim: string, response: Closing, body?: Buffer }} closing
@@ -251,11 +288,24 @@ class Store {
     try {
       return await close(response);
     } catch (/** @type {any} */ error) {
+      await this.#checkGrant(error, transactions);
       if (!response.marked || error.code !== INVALID_ARGUMENT) throw error;
       // Before 1.7, the server refuses these members. Behind a pooler, the next session may be a
       // newer one, so we do not remember the refusal.
       return close({ ...response, marked: undefined, single_commit: undefined });
     }
+  }
+
+  /**
+   * Logs and throws MissingGrant if that is why a statement of ours has failed.
+   * @param {any} error
+   * @param {Runner} connection
+   * @param {Statement[]} [before] statements that make the connection usable again
+   */
+  async #checkGrant(error, connection, before = []) {
+    if (error.code !== NO_PRIVILEGE) return;
+    const rows = await connection.run([...before, CURRENT_ROLE]).catch(() => []);
+    throw logError(new MissingGrant(rows.at(-1)?.[0] ?? this.#role, error));
   }
 
   /** @param {any} error of idempotency_open */
@@ -269,9 +319,11 @@ class Store {
 
   /** @param {Runner} connection */
   async #findFunctions(connection) {
-    const schema = await findSchema(connection, 'idempotency_open');
-    if (!schema) throw installationError(NO_FUNCTIONS);
-    const texts = textsFor(schema);
+    const found = await findFunction(connection, 'idempotency_open');
+    if (!found) throw installationError(NO_FUNCTIONS);
+    this.#role = found.role;
+    const texts = textsFor(found.schema);
+    // If the role may not use that schema, the server says so here.
     const [[waitTimeout, errorUrl]] = await connection.run([{ text: texts.settings }]);
     this.waitTimeout = Number(waitTimeout);
     this.errorUrl = errorUrl;

@@ -70,14 +70,14 @@ class Context {
   hasSecret = false;
   /** @type {Steps | undefined} */
   steps;
+  /** @type {import('./excluded_steps.js').ExcludedSteps | undefined} */
+  excludedSteps;
   /** @type {() => Promise<void>} The exchange replaces it if the request has own commits. */
   markEffect = async () => {};
   /** @type {() => Promise<void>} The exchange replaces it, unless it leaves the request alone. */
   beginSteps = async () => {
-    if (this.#route.rules.exclude)
-      throw this.#route.logged(
-        this.#route.error('runs in steps, but the option routes excludes it.'),
-      );
+    if (this.excludedSteps) return;
+    this.#route.report('refused', { status: 400, detail: 'validation_failed' });
     const error = new Error('This operation needs the header Idempotency-Key.');
     throw Object.assign(error, { status: 400, statusCode: 400, expose: true });
   };
@@ -137,12 +137,17 @@ class Context {
     return hooks;
   }
 
+  get route() {
+    return this.#route;
+  }
+
   get #currentHooks() {
     return this.#hooksOf.get(current.getStore()) ?? this.hooks;
   }
 
   get #currentSteps() {
-    if (this.steps) return this.steps;
+    const steps = this.steps ?? this.excludedSteps;
+    if (steps) return steps;
     throw new Error('pg-idempotency: this handler has steps, so wrap it in inSteps()');
   }
 

@@ -57,14 +57,16 @@ async function respondWithoutKey(parts, principal) {
   const { connection, session } = transaction;
   /** @type {Result} */
   let result;
+  let isCommitting = false;
   try {
     result = await run(parts, transaction, principal);
     if (session.isDoomed) result = responseIfDoomed(route, session.failure, result);
-    if (isSuccess(result)) await transaction.commit();
+    isCommitting = isSuccess(result);
+    if (isCommitting) await transaction.commit();
   } catch (error) {
     await transaction.end();
     transaction.fail();
-    if (error === session.failure) route.logged(error);
+    if (isCommitting || error === session.failure) route.logged(error);
     if (!connection.isInDoubt) {
       warnOfUndoneCommit(route, session);
       throw error;

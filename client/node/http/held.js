@@ -2,7 +2,7 @@
 // Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { current, isStale } = require('../transaction.js');
-const { isETagOfExpress } = require('../internal/headers.js');
+const { cookiesIn, isETagOfExpress } = require('../internal/headers.js');
 const { ShownResponse, checkChunk } = require('../internal/shown.js');
 const { canBeTimeout, isTimeoutResponse } = require('../internal/timeouts.js');
 
@@ -81,6 +81,7 @@ class HeldResponse {
     const { end, write, writeHead, flushHeaders } = response;
     this.#response = response;
     this.#isKeyed = isKeyed;
+    this.outerCookies = cookiesIn(response.getHeaders());
     this.#original = { end, write, writeHead, flushHeaders };
     this.#shown = new ShownResponse(response, isKeyed, {
       onBreak: (error) => this.#interrupt(error),

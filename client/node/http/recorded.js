@@ -4,7 +4,7 @@
 const { PassThrough } = require('node:stream');
 const { withResolvers } = require('../waiting.js');
 const { PATIENCE_WITH_KEY } = require('../internal/hang_up.js');
-const { isETagOfExpress } = require('../internal/headers.js');
+const { cookiesIn, isETagOfExpress } = require('../internal/headers.js');
 const { ShownResponse, checkChunk } = require('../internal/shown.js');
 const { BODY_MAX, STREAM_PATIENCE } = require('./held.js');
 const { canBeTimeout } = require('../internal/timeouts.js');
@@ -141,6 +141,7 @@ class RecordedResponse {
   constructor(response) {
     const { end, write, writeHead, flushHeaders } = response;
     this.#response = response;
+    this.outerCookies = cookiesIn(response.getHeaders());
     this.#original = { end, write, writeHead, flushHeaders };
     this.#shown = new ShownResponse(response, true, {
       onBreak: () => this.#onBreak(),

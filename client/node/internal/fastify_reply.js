@@ -13,7 +13,7 @@ const {
   readableOf,
   unpacked,
 } = require('./fastify_payload.js');
-const { addedHeaders, withEarlierCookies } = require('./headers.js');
+const { addedHeaders, cookiesIn, withEarlierCookies } = require('./headers.js');
 const { intercept, pin } = require('./overrides.js');
 const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
 
@@ -148,6 +148,7 @@ class HeldReply {
     this.#isKeyed = isKeyed;
     this.#hasOwnCommits = hasOwnCommits;
     this.#before = { statusCode: reply.statusCode, headers: headersOf(reply) };
+    this.outerCookies = cookiesIn(this.#before.headers);
     this.#raw = hasOwnCommits
       ? new RecordedResponse(reply.raw)
       : new HeldResponse(reply.raw, isKeyed);

@@ -33,6 +33,12 @@ function addedHeaders(headers, before) {
 }
 
 /**
+ * A copy of the values of Set-Cookie, because Node and Fastify add to the array that they have.
+ * @param {Record<string, unknown>} headers
+ */
+const cookiesIn = (headers) => [headers['set-cookie'] ?? []].flat().map(String);
+
+/**
  * The headers of a replay, whose cookies must not displace those that earlier middleware has set.
  * @param {Headers} headers
  * @param {Record<string, unknown>} before
@@ -108,6 +114,7 @@ function keepFileName(response, body) {
 
 module.exports = {
   addedHeaders,
+  cookiesIn,
   applyHead,
   isETagOfExpress,
   keepFileName,

@@ -2,7 +2,7 @@
 // Koa sends its response after all middleware has returned, so earlier middleware can still add
 // headers, such as a renewed token. Those belong to each request: they are not stored, and a replay
 // gets the current ones.
-const { withEarlierCookies } = require('./headers.js');
+const { cookiesIn, withEarlierCookies } = require('./headers.js');
 
 /** @typedef {import('../http/messages.js').Headers} Headers */
 /** @typedef {import('../http/messages.js').Response} Response */
@@ -37,6 +37,13 @@ class WithoutLateHeaders {
   constructor(held, response) {
     this.#held = held;
     this.#response = response;
+  }
+
+  /** The cookies that earlier middleware has set, before the handler or after it. */
+  get outerCookies() {
+    const ofHandler = cookiesIn(this.#ofHandler ?? {});
+    const late = cookiesIn(this.#late).filter((cookie) => !ofHandler.includes(cookie));
+    return [...this.#held.outerCookies, ...late];
   }
 
   /**

@@ -152,7 +152,10 @@ test('the 409 is reported and logged like one of a retry', async () => {
   const [path, events] = [newPath(), []];
   const onEvent = ({ event, status }) => events.push([event, status]);
   await losingService(({ markEffect }) => markEffect(), { path, onEvent }).send();
-  assert.deepEqual(events.at(-1), ['refused', 409]);
+  assert.deepEqual(events.slice(-2), [
+    ['refused', 409],
+    ['failed', 409],
+  ]);
   assert.match((await logged(path)).join(), /outcome_unknown/);
 });
 

@@ -37,7 +37,8 @@ export function service(handler, { pool = newPool(), pools = pool, path = '/', .
   const name = randomUUID();
   const key = newKey();
   const errors = [];
-  const onEvent = ({ event, error }) => event === 'failed' && errors.push(error);
+  const onEvent = ({ event, error, detail }) =>
+    event === 'failed' && detail !== 'outcome_unknown' && errors.push(error);
   const made = protect(pools, { principal: () => principal, atomic: false, onEvent, ...options });
   const write = (target = pool) => insert(target, name);
   let runs = 0;

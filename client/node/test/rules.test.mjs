@@ -36,7 +36,7 @@ for (const atomic of [true, false]) {
     assert.deepEqual(cookiesOf(await request(init, '/')), ['csrf=1', ...BASKET]);
   });
 
-  test(`atomic: ${atomic}: the log warns once if the retry of a guest would lack a cookie`, async () => {
+  test(`atomic: ${atomic}: the log warns once if a retry would lack a cookie`, async () => {
     const guest = { principal() {}, guest: () => 'visitor' };
     const senders = {
       user: rules({}),
@@ -53,9 +53,9 @@ for (const atomic of [true, false]) {
     }
     await new Promise(setImmediate);
     const routes = warnings
-      .filter((one) => one.includes(`.${atomic} sets a cookie`))
+      .filter((one) => one.includes(`.${atomic} set a cookie`))
       .map((one) => one.split(' ')[2]);
-    assert.deepEqual(routes, [`/guest.${atomic}`]);
+    assert.deepEqual(routes, [`/user.${atomic}`, `/guest.${atomic}`]);
   });
 }
 
