@@ -16,8 +16,8 @@ from database_test import Session, run, value
 PRINCIPAL = "'00000000-0000-7000-8000-000000000001'"
 HTML = """'{"headers": {"Content-Type": "text/html"}}'"""
 FORM = "jsonb_build_object('form_keys', ARRAY[key(#)], 'by_script', true)"
-# Together these run each statement that a request can run on the table. Each # is a new key, and
-# the functions are those of tests/regress/helpers.sql.
+# Together these run each statement that a request or an operator can run on one key. Each # is a
+# new key, and the functions are those of tests/regress/helpers.sql.
 REQUESTS = {
     "complete": "SELECT start(#), finish(#), start(#), start(#, 'other')",
     "final error": "SELECT refuse(#, 400), refuse(#, 400)",
@@ -37,6 +37,12 @@ REQUESTS = {
     "failed attempt": "SELECT attempt(#, 1), end_attempt(1, 500), attempt(#, 2),"
     " try('SELECT mark(#, 1)'), end_attempt(2, 500), mark(#, 2), attempt(#, 3),"
     f" idempotency_release({PRINCIPAL}, key(#))",
+    "lookup": "SELECT start(#), finish(#);"
+    f" SELECT idempotency_lookup({PRINCIPAL}, key(#)::text)",
+    "lookup in vain": f"SELECT idempotency_lookup({PRINCIPAL}, 'ticket-#'),"
+    " idempotency_lookup('cart', 'ticket-#', guest => true)",
+    "resolve": "SELECT attempt(#, 1), mark(#, 1), end_attempt(1, 500),"
+    f" idempotency_resolve({PRINCIPAL}, key(#), 200), end_attempt(1, 500), attempt(#, 2)",
     "temporary status": "SELECT attempt(#, 1), end_attempt(1, 429), end_attempt(1, 429)",
     "lost mark": """SELECT attempt(#, 1), end_attempt(1, 201, '{"marked": true}')""",
     "draft": f"SELECT attempt(#, 1, {FORM}), mark(#, 1), end_attempt(1, 200),"
