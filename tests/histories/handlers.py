@@ -41,6 +41,8 @@ def script_with_own_commits(key: str, behaviour: str) -> str:
         case "gates":
             last_gate = action("catch", _wait_at(LAST_GATE_LOCK))
             return script(sql(_wait_at(GATE_LOCK)), order, last_gate)
+        case "linger":
+            return script(order, action("catch", _wait_at(int(value))))
         case "error":
             return script(commit(order, sql(CONFLICT)))
         case "cut":

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Judges what clients saw: judge.py FILE... Each line of a file is a request or, at the end, the
-effects of a key. README.md describes them.
+"""Judges what clients saw: judge.py FILE... Each line of a file is a request, a command of an
+operator or, at the end, the effects of a key. README.md describes them.
 
 The rule: a key is unused, or it has the response of its first request. Its effect is in the table
 once, if and only if that response is a success. With own commits, an error can follow the effect.
@@ -9,16 +9,21 @@ outcome. A library that marks first runs the handler of a key only once, whateve
 any failure can leave an unknown outcome. A history is right if one request of each key can have
 been the first, so that all responses of the key make sense. Otherwise the smallest part of the
 history that cannot be right is printed, and the exit status is 1.
+
+An operator can end an unknown outcome. Each release allows one more effect, and the response of a
+resolve is final. A command that was refused changes nothing.
 """
 import argparse
 import collections
 import json
+import math
 import re
 import sys
 from typing import Any, Iterable, Optional
 
 Line = dict[str, Any]
 ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")  # of an order, in a success
+UNKNOWN_OUTCOME = {"status": 409, "response": '{"code": "outcome_unknown"}', "replay": False}
 
 
 def problem_of(request: Line) -> Line:
@@ -27,6 +32,14 @@ def problem_of(request: Line) -> Line:
         "detail": "",
         **(json.loads(request["response"]) if request["response"].startswith("{") else {}),
     }
+
+
+def response_of(line: Line) -> tuple[int, str]:
+    return line["status"], line["response"]
+
+
+def is_replay(request: Line) -> bool:
+    return request["status"] is not None and bool(request["replay"])
 
 
 def meaning(request: Line) -> str:
@@ -128,9 +141,7 @@ def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]
     """An error without the mark proves nothing unless it is replayed, because a retry may have
     taken the key over meanwhile.
     """
-    replays = [
-        request for request in requests if request["status"] is not None and request["replay"]
-    ]
+    replays = list(filter(is_replay, requests))
     marked = [
         request for request in requests if follows_the_mark(request) and not request["replay"]
     ]
@@ -186,8 +197,99 @@ def is_right_after_a_lost_write(requests: list[Line], effects: Optional[list[str
     return not effects and all(meaning(request) in ("spent", "unknown") for request in retries)
 
 
-def is_right(requests: list[Line], effects: Optional[list[str]]) -> bool:
+def stays_stored(requests: list[Line], commands: list[Line]) -> bool:
+    """A key gets only one stored response, from a handler or from a resolve. Once somebody knows of
+    that response, no handler runs, no outcome is unknown, and each command is refused.
+    """
+    replays = list(filter(is_replay, requests))
+    resolves = [line for line in commands if line["operator"] == "resolve" and line["done"]]
+    bodies = {request["body"] for request in replays}
+    if len(set(map(response_of, replays + resolves))) > 1 or len(bodies) > 1:
+        return False
+    known = min((line["received"] for line in replays + resolves), default=math.inf)
+    if any(command["done"] and command["sent"] > known for command in commands):
+        return False
+    return not any(
+        meaning(request) in ("final", "failed", "spent")
+        or follows_a_write(request)
+        or (meaning(request) == "reused" and request["body"] in bodies)
+        for request in requests
+        if request["sent"] > known and not is_replay(request)
+    )
+
+
+def may_have_been_overruled(request: Line, commands: list[Line]) -> bool:
+    """A handler that was alive during a command has written, and yet its client gets a 409."""
+    return meaning(request) in ("unchanged", "spent") and any(
+        command["sent"] <= request["received"]
+        and (command["done"] is None or request["sent"] <= command["received"])
+        for command in commands
+    )
+
+
+def is_right_after_releases(
+    requests: list[Line], releases: list[Line], effects: Optional[list[str]]
+) -> bool:
+    """Each release lets one more handler have the key."""
+    holders: dict[tuple[int, str], Line] = {}  # the first sight of each handler's response
+    for request in sorted(requests, key=lambda request: float(request["received"])):
+        if is_replay(request) or follows_the_mark(request):
+            holders.setdefault(response_of(request), request)
+    if any(
+        sum(release["sent"] <= holder["received"] for release in releases) < earlier_holders
+        for earlier_holders, holder in enumerate(holders.values())
+    ):
+        return False
+    if effects is None:
+        return True
+    writers = list(filter(follows_a_write, holders.values()))
+    unseen_writers = len(effects) - len(writers)
+    return (
+        0 <= unseen_writers <= sum(meaning(request) == "unknown" for request in requests)
+        and len(holders) + unseen_writers <= 1 + len(releases)
+        and all(
+            set(ID.findall(writer["response"])) <= set(effects)
+            for writer in writers
+            if writer["status"] < 400
+        )
+    )
+
+
+def is_right_with_an_operator(
+    requests: list[Line], commands: list[Line], effects: Optional[list[str]]
+) -> bool:
+    """A command whose reply was lost may have been carried out, at any time after it was sent."""
+    if not stays_stored(requests, commands):
+        return False
+    # Only a key with a mark has an unknown outcome, and only an early mark comes without an effect.
+    needs_effect = not any(request.get("marks_first") for request in requests)
+    if needs_effect and effects == [] and any(command["done"] for command in commands):
+        return False
+
+    resolves = {response_of(line): line for line in commands if line["operator"] == "resolve"}
+    possible = [command for command in commands if command["done"] is not False]
+    seen = []  # what the requests say about the handlers
+    for request in requests:
+        if resolve := resolves.get(response_of(request)):
+            is_early = request["received"] < resolve["sent"]
+            if resolve["done"] is False or is_early or not request["replay"]:
+                return False
+            # The operator's response shows no more than that the outcome had been unknown.
+            seen.append({**request, **UNKNOWN_OUTCOME})
+        elif may_have_been_overruled(request, possible):
+            seen.append({**request, "status": None})
+        else:
+            seen.append(request)
+    if releases := [command for command in possible if command["operator"] == "release"]:
+        return is_right_after_releases(seen, releases, effects)
+    return is_right_with_own_commits(seen, effects)
+
+
+def is_right(lines: list[Line], effects: Optional[list[str]]) -> bool:
     """Whether there is an order in which all responses of a key make sense."""
+    requests = [line for line in lines if "operator" not in line]
+    if commands := [line for line in lines if "operator" in line]:
+        return is_right_with_an_operator(requests, commands, effects)
     if any(request.get("write_is_lost") for request in requests):
         return is_right_after_a_lost_write(requests, effects)
     if any(request.get("own_commits") for request in requests):
@@ -204,6 +306,11 @@ def is_right(requests: list[Line], effects: Optional[list[str]]) -> bool:
     )
 
 
+def reply_in(line: Line) -> str:
+    """The member that is null if no reply has arrived."""
+    return "done" if "operator" in line else "status"
+
+
 def smallest_part(key: str, requests: list[Line], effects: Optional[list[str]]) -> list[Line]:
     """The responses that cannot be right together.
 
@@ -212,10 +319,11 @@ def smallest_part(key: str, requests: list[Line], effects: Optional[list[str]]) 
     if effects is not None and not is_right(requests, None):
         effects = None
     for request in list(requests):
-        unseen = [{**other, "status": None} if other is request else other for other in requests]
+        lost = {**request, reply_in(request): None}
+        unseen = [lost if other is request else other for other in requests]
         if not is_right(unseen, effects):
             requests = unseen
-    part = [request for request in requests if request["status"] is not None]
+    part = [request for request in requests if request[reply_in(request)] is not None]
     return part + ([{"key": key, "effects": effects}] if effects is not None else [])
 
 

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 """Records what clients see while everything around them fails: record.py [--own-commits
-[--marks-first]] [--citus] FILE SECONDS FOLDER [COMMAND...]
+[--marks-first] [--operator]] [--citus] FILE SECONDS FOLDER [COMMAND...]
 
 Twelve clients share keys. Some send other bodies, hang up, or come back later. At the same time
 sessions are ended, the service is killed, PostgreSQL crashes, its standby is promoted, and tables
@@ -9,9 +9,9 @@ the cluster that is the primary. COMMAND starts a service of the conformance pro
 the clients call the SQL functions. With --own-commits, the service runs twice, and a retry in one
 process takes a key over from a slow handler in the other. With --marks-first, the service marks
 each key before its handler runs, so that retry has to be refused. Both end with a failover to a
-standby that lags. With --citus, the service runs twice too, and workers are killed in place of the
-crash and the promotions. FOLDER has their clusters. Called by tests/histories/run.sh and
-tests/operations/citus/history.sh.
+standby that lags. With --operator, somebody releases and resolves keys meanwhile. With --citus, the
+service runs twice too, and workers are killed in place of the crash and the promotions. FOLDER has
+their clusters. Called by tests/histories/run.sh and tests/operations/citus/history.sh.
 """
 import argparse
 import collections
@@ -34,6 +34,7 @@ import psycopg
 from databases import Citus, Database, Replicated
 from handlers import GATE_LOCK, LAST_GATE_LOCK, PRINCIPAL
 from handlers import is_in_steps, script_for, script_with_own_commits
+from operators import Operator
 
 CLIENTS = 12
 PATH = "/api/v1/orders"
@@ -209,6 +210,20 @@ class Recorder:
     def new_key() -> str:
         return f"01890a5d-ac96-7{str(uuid.uuid4())[15:]}"
 
+    @classmethod
+    def reserved_key(cls) -> str:
+        return cls.new_key()[:-1] + "f"
+
+    @staticmethod
+    def is_reserved(key: str) -> bool:
+        """The operator's random commands spare such a key, because a scenario may depend on it."""
+        return key.endswith("f")
+
+    def bring_back(self, key: str) -> None:
+        """Makes the clients retry this key."""
+        if key not in self.keys:
+            self.keys[random.randrange(len(self.keys))] = key
+
     def choose_key(self) -> str:
         place, choice = random.randrange(len(self.keys)), random.random()
         if choice < 0.05 and self.old_keys:
@@ -259,10 +274,14 @@ class Recorder:
         if behaviour == "gates":
             line["write_is_lost"] = True
         with self.lock:
-            self.file.write(json.dumps(line) + "\n")
+            self.write(line)
             self.seen["replay" if is_replay else str(status or "no response")] += 1
             self.lock.notify_all()
         return response
+
+    def write(self, line: dict[str, Any]) -> None:
+        with self.lock:
+            self.file.write(json.dumps(line) + "\n")
 
     def wait_for(self, requests: int) -> None:
         with self.lock:
@@ -294,7 +313,7 @@ def overtake(recorder: Recorder, database: Database, slow: Service, other: Servi
             [GATE_LOCK],
         ).rowcount:
             if not handler.is_alive():  # it can fail on a connection that was lost earlier
-                key = recorder.new_key()
+                key = recorder.reserved_key()
                 handler = threading.Thread(
                     target=recorder.request, args=[slow.send, key, "gate"], daemon=True
                 )
@@ -354,6 +373,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--own-commits", action="store_true")
     parser.add_argument("--marks-first", action="store_true")
+    parser.add_argument("--operator", action="store_true")
     parser.add_argument("--citus", action="store_true")
     parser.add_argument("file")
     parser.add_argument("seconds", type=float)
@@ -368,6 +388,8 @@ def main() -> None:
     )
     if has_own_commits and not command:
         parser.error("own commits need the command of a service")
+    if arguments.operator and not has_own_commits:
+        parser.error("only own commits leave unknown outcomes to an operator")
     database = Citus(folder) if arguments.citus else Replicated(folder)
     logs = (
         ["service.log", "other_service.log"]
@@ -395,6 +417,7 @@ def main() -> None:
         ]
         has_steps = bool(services) and not has_own_commits
         recorder = Recorder(file, senders, has_steps, has_own_commits, arguments.marks_first)
+        operator = Operator(recorder, database.conninfo, senders) if arguments.operator else None
         while not faults or time.monotonic() < end:
             if has_own_commits:
                 strike("retries of a slow handler", lambda: overtake(recorder, database, *services))
@@ -408,6 +431,9 @@ def main() -> None:
             for fault, action in database.outages():
                 strike(fault, action)
                 recorder.wait_for(100)
+        if operator:
+            operator.stop_after_each_case()
+            faults.update(operator.played)
         recorder.stop()
         for client in clients:
             client.close()

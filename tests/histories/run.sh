@@ -15,16 +15,18 @@ record() { # WAY [COMMAND...]: on servers of its own
   chmod 755 "$folder"
   conninfo=$(tests/support/cluster.sh start "$folder/p" -c shared_buffers=64MB)
   ln -s "$folder/p" "$folder/db"
-  if [[ $1 == portable || $1 == at_most_once_broken ]]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
+  if [[ $1 == portable || $1 == at_most_once_broken || $1 == own_broken_resolve ]]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file client/examples/orders/schema.sql \
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa')"
   [ "$1" != at_most_once_broken ] || sql "$conninfo" "$mark_that_does_nothing"
+  [ "$1" != own_broken_resolve ] || sql "$conninfo" "$resolve_that_overwrites"
   if [[ $1 == own_* || $1 == at_most_once* ]]; then
     # The proxy cuts connections when a handler asks for that. It complains whenever the server is down.
     sql "$conninfo" "SELECT idempotency_configure('takeover_after', '1s'), idempotency_configure('wait_timeout', '200ms')" >/dev/null
     PGHOST=$folder/db start_protocol_proxy 2>"$folder/proxy.log"
     proxy=$! command=(env PGHOST=127.0.0.1 PGPORT="$port" "${command[@]}") options=(--own-commits)
     [[ $1 == own_* ]] || options+=(--marks-first)
+    [[ $1 == *_broken ]] || options+=(--operator) # without marks, the operator would wait for a case in vain
   fi
   PGHOST=$folder/db /usr/bin/python3 tests/histories/record.py "${options[@]}" "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${command[@]}" |
     tee "$histories/$1.txt" || not_ok "$1 was recorded"
@@ -57,6 +59,13 @@ history_with_duplicates() {
   key=$(grep --max-count=1 '"effects": .*,' "$file" | cut -d '"' -f 4)
   test_that 'a duplicate write behind AtMostOnce is found' ends_with 1 "${key:-no key has two effects}" tests/histories/judge.py "$file"
 }
+# An idempotency_resolve that also takes a completed key.
+resolve_that_overwrites="DO \$\$ BEGIN EXECUTE replace(pg_get_functiondef('idempotency_resolve'::regproc),
+  'IF refusal IS NOT NULL', 'IF refusal IS NOT NULL AND held.state IS DISTINCT FROM ''completed'''); END \$\$"
+history_with_overwritten_responses() {
+  histories=$work record own_broken_resolve "$reference/service.py" ''
+  test_that 'a resolve that overwrites a completed key is found' ends_with 1 settled tests/histories/judge.py "$work/own_broken_resolve.jsonl"
+}
 
 of_service() { # WAY SERVICE
   choose_service "$2" 64
@@ -65,7 +74,7 @@ of_service() { # WAY SERVICE
 
 reference=tests/conformance/protocol/reference
 every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
-every_way+=' own_reference own_broken own_node own_django own_rails own_libpqxx at_most_once at_most_once_broken'
+every_way+=' own_reference own_broken own_broken_resolve own_node own_django own_rails own_libpqxx at_most_once at_most_once_broken'
 if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_reference at_most_once}; fi
 in_one_transaction='' with_own_commits='' marking_first='' counts=()
 for way in ${ways/#all/$every_way}; do
@@ -81,6 +90,7 @@ for way in ${ways/#all/$every_way}; do
     fastify | hono | django | own_django | fastapi | rails | own_rails) of_service "$way" "${way#own_}" ;;
     own_reference) history own_reference "$reference/service.py" '' ;;
     own_broken) broken_history ;;
+    own_broken_resolve) history_with_overwritten_responses ;;
     at_most_once_broken) history_with_duplicates ;;
     *) echo "there is no client $way: $every_way, or all" >&2 && exit 2 ;;
   esac
@@ -126,3 +136,19 @@ refused_and_then_run() { # STATUS: of the earlier request with another body
 }
 test_that 'an early mark without a reply binds the key only for a while' judge_says 0 '^ok' "$(refused_and_then_run 503)"
 test_that 'any other early mark binds the key for good' judge_says 1 '^not ok' "$(refused_and_then_run 500)"
+two_runs_and_a_release() { # DONE
+  printf '{"key": "a", "own_commits": true, "sent": %s, "received": %s, "body": "", "status": %s, "response": "%s", "replay": false}\n' \
+    1 2 500 '{\"code\": \"demo_status_after_write\"}' 5 6 201 $order
+  echo "{\"key\": \"a\", \"operator\": \"release\", \"sent\": 3, \"received\": 4, \"done\": $1}"
+  echo "{\"key\": \"a\", \"effects\": [\"1\", \"$order\"]}"
+}
+test_that 'a release without a reply allows a second effect' judge_says 0 '^ok' "$(two_runs_and_a_release null)"
+test_that 'a refused release allows none' judge_says 1 '^not ok' "$(two_runs_and_a_release false)"
+resolved_beside_its_handler() { # DONE
+  printf '{"key": "a", "own_commits": true, "sent": %s, "received": %s, "body": "", "status": %s, "response": "%s", "replay": %s}\n' \
+    1 4 409 '{\"code\": \"request_in_progress\"}' false 5 6 200 paid true
+  echo "{\"key\": \"a\", \"operator\": \"resolve\", \"sent\": 2, \"received\": 3, \"done\": $1, \"status\": 200, \"response\": \"paid\"}"
+  echo '{"key": "a", "effects": ["1"]}'
+}
+test_that 'a resolve without a reply can overrule a live handler' judge_says 0 '^ok' "$(resolved_beside_its_handler null)"
+test_that 'the replay of a refused resolve is found' judge_says 1 '^not ok' "$(resolved_beside_its_handler false)"

@@ -86,9 +86,10 @@ test_that 'COMMIT in two phases fails if the worker has died' killed_before_comm
 test_that 'a retry gets the replay if the worker has committed, and dies before its reply' killed_before_its_reply
 test_that 'a success takes effect if the worker dies between the two phases' killed_between_the_phases
 
-history() { # DATABASE OPTION COMMAND...
-  local file=$work/$1.jsonl
-  PGDATABASE=$1 /usr/bin/python3 tests/histories/record.py --citus ${2:+"$2"} "$file" "${HISTORIES_SECONDS:-1}" "$work" "${@:3}" ||
+history() { # DATABASE OPTIONS COMMAND...
+  local file=$work/$1.jsonl options
+  read -ra options <<<"$2"
+  PGDATABASE=$1 /usr/bin/python3 tests/histories/record.py --citus "${options[@]}" "$file" "${HISTORIES_SECONDS:-1}" "$work" "${@:3}" ||
     not_ok "$1 was recorded"
   test_that "$1: no key has two effects, and all responses make sense" tests/histories/judge.py "$file"
   test_that "$1: planted faults are found" tests/histories/planted.py "$file"
@@ -102,4 +103,4 @@ new_shop own_commits sku
 sql own_commits "SELECT idempotency_configure('takeover_after', '1s'), idempotency_configure('wait_timeout', '200ms')" >/dev/null
 install_node_services >/dev/null
 start_protocol_proxy 2>"$work/proxy.log"
-history own_commits --own-commits env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service node "$work/apps/express/protocol_express.mjs"
+history own_commits '--own-commits --operator' env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service node "$work/apps/express/protocol_express.mjs"
