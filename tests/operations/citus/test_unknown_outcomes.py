@@ -1,0 +1,156 @@
+"""An operator finds, counts and settles unknown outcomes whose keys are on the workers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import psycopg
+import pytest
+from conftest import WORKERS, Database
+
+Session = psycopg.Connection[Any]
+
+USERS = [f"user-{number}" for number in range(12)]  # enough to have some on each worker
+KEY = "9b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d"
+ATTEMPT = "01890a5d-ac96-7b7c-8f89-37c3d0a6c001"
+CASES = "SELECT cases FROM idempotency_open_cases()"
+
+
+def row(session: Session, statement: str, *parameters: object) -> Any:
+    [only] = session.execute(statement, parameters or None)
+    return only
+
+
+def send(session: Session, user: str) -> tuple[str, int | None, bytes | None, Any]:
+    """Returns next, status, body and claim."""
+    request = {"user": user, "key": KEY, "key_format": "uuid", "attempt": ATTEMPT}
+    request |= {"action": "refunds.create", "fingerprint": "ab" * 32}
+    statement = "SELECT next, status, body, claim::text FROM idempotency_open(%s)"
+    reply = row(session, statement, json.dumps(request))
+    return send(session, user) if reply[0] == "commit_and_again" else reply
+
+
+def write_and_end(session: Session, user: str, status: int, body: bytes = b"{}") -> None:
+    claim = send(session, user)[3]
+    principal = json.loads(claim)["principal_id"]
+    session.execute("SELECT idempotency_mark(%s, %s, %s, true)", [principal, KEY, ATTEMPT])
+    response = json.dumps({"status": status})
+    session.execute("SELECT idempotency_close(%s, %s, %s)", [claim, response, body])
+
+
+def outcome(session: Session, user: str) -> Any:
+    return row(session, "SELECT outcome FROM idempotency_lookup(%s, %s)", user, KEY)[0]
+
+
+def ticket(session: Session, user: str) -> Any:
+    return row(
+        session, "SELECT principal_id, stored_key FROM idempotency_lookup(%s, %s)", user, KEY
+    )
+
+
+def let_pass(session: Session, duration: str) -> None:
+    """Citus refuses arithmetic in an UPDATE if it depends on the session's time zone."""
+    changes = ", ".join(
+        f"{column} = timezone('UTC', timezone('UTC', {column}) - interval '{duration}')"
+        for column in ("created_at", "expires_at")
+    )
+    session.execute(f"UPDATE idempotency_keys SET {changes}")
+
+
+def session_of(database: Database, role: str) -> Session:
+    """Logs in as a new member of the role."""
+    name = f"{database.name}_member"
+    database.sql(f"CREATE ROLE {name} LOGIN IN ROLE {role}")
+    return database.connect(user=name)
+
+
+@pytest.fixture
+def session(distributed: Database) -> Iterator[Session]:
+    """Each user has an open case, which stays for 30 days."""
+    distributed.sql("SELECT idempotency_configure('unknown_outcome_ttl', '30 days')")
+    with distributed.connect() as connection:
+        for user in USERS:
+            write_and_end(connection, user, 500)
+        ports = connection.execute(
+            "SELECT DISTINCT nodeport"
+            " FROM run_command_on_placements('idempotency_keys', 'SELECT count(*) FROM %s')"
+            " WHERE result <> '0'"
+        )
+        assert {port for (port,) in ports} == set(WORKERS)
+        yield connection
+
+
+def test_the_list_and_the_count_have_the_cases_of_all_workers(session: Session) -> None:
+    listed = session.execute("SELECT principal_id, key FROM idempotency_unknown_outcomes()")
+    assert listed.fetchall() == [ticket(session, user) for user in USERS]
+    assert row(session, CASES) == (len(USERS),)
+
+
+def test_support_staff_find_a_case_but_cannot_read_the_table(
+    distributed: Database, session: Session
+) -> None:
+    session.execute(f"GRANT EXECUTE ON FUNCTION idempotency_lookup TO {distributed.name}")
+    with distributed.connect(user=distributed.name) as support:
+        assert {outcome(support, user) for user in USERS} == {"unknown"}
+        assert outcome(support, "somebody else") == "not_found"
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            support.execute("SELECT FROM idempotency_keys")
+
+
+def test_a_monitor_counts_the_cases_and_finds_a_secret(
+    distributed: Database, session: Session
+) -> None:
+    write_and_end(session, "another user", 201, b'{"access_token": "abc"}')
+    with session_of(distributed, "pg_monitor") as monitor:
+        assert row(monitor, CASES) == (len(USERS),)
+        found = monitor.execute("SELECT action, responses FROM idempotency_stored_secrets()")
+        assert found.fetchall() == [("refunds.create", 1), (None, 1)]
+
+
+def test_retries_replay_what_the_application_role_has_resolved(
+    distributed: Database, session: Session
+) -> None:
+    resolve = """SELECT idempotency_resolve(%s, %s, 201, '"paid"')"""
+    with session_of(distributed, "idempotency_app") as operator:
+        for user in USERS:
+            operator.execute(resolve, ticket(session, user))
+            assert send(session, user)[:3] == ("send", 201, b'"paid"')
+            assert outcome(session, user) == "settled"
+            with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
+                operator.execute(resolve, ticket(session, user))
+    assert row(session, CASES) == (0,)
+
+
+def test_a_retry_runs_after_a_release(session: Session) -> None:
+    for user in USERS:
+        assert row(session, "SELECT idempotency_release(%s, %s)", *ticket(session, user)) == (True,)
+        assert send(session, user)[0] == "run"
+
+
+def test_one_statement_settles_all_listed_cases(session: Session) -> None:
+    session.execute(
+        "SELECT idempotency_resolve(principal_id, key, 204) FROM idempotency_unknown_outcomes()"
+    )
+    assert {outcome(session, user) for user in USERS} == {"settled"}
+
+
+def test_the_cleanup_keeps_a_case_until_its_time_is_over(session: Session) -> None:
+    write_and_end(session, "another user", 201)
+    let_pass(session, "29 days")
+    session.execute("CALL idempotency_cleanup()")
+    assert outcome(session, "another user") == "not_found"
+    assert row(session, CASES) == (len(USERS),)
+    assert b"outcome_unknown" in (send(session, USERS[0])[2] or b"")
+
+    let_pass(session, "2 days")
+    assert send(session, USERS[0])[0] == "run"
+    session.execute("CALL idempotency_cleanup()")
+    assert row(session, CASES) == (0,)
+
+
+def test_erasing_a_user_removes_the_case(session: Session) -> None:
+    assert row(session, "SELECT erased, kept FROM idempotency_erase(%s)", USERS[0]) == (1, 0)
+    assert outcome(session, USERS[0]) == "not_found"
+    assert row(session, CASES) == (len(USERS) - 1,)
