@@ -145,6 +145,7 @@ SELECT CASE WHEN is_here OR database_name <> current_database() THEN 'look in' W
       format('CALL %I.idempotency_cleanup(NULL::integer)', t.schema), current_database())
     ELSE concat_ws(E'\n',
       CASE WHEN NOT is_loaded THEN concat_ws(E'\n',
+        '-- Without access to the server, call the cleanup from a crontab (see docs/production.md), and pass --skip cleanup_job. Otherwise:',
         CASE WHEN NOT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'pg_cron') THEN format('$ sudo apt install postgresql-%s-cron', major) END,
         format('ALTER SYSTEM SET shared_preload_libraries = %s;', concat_ws(', ', nullif(libraries, ''), 'pg_cron')),
         format('$ echo "cron.database_name = ''%s''" | sudo tee -a %s', current_database(), config_file), {restart}) END,

@@ -118,7 +118,8 @@ std::vector<Check> running_checks(std::chrono::seconds patience) {
          .about = "requests of one principal at the same time do not use up the multixact members",
          .needs = Needs::extension,
          .sql = multixacts_sql,
-         .rights = "GRANT EXECUTE ON FUNCTION pg_ls_dir(text) TO {role};"},
+         .rights = "-- This needs a superuser. On a managed server, pass --skip multixacts.\n"
+                   "GRANT EXECUTE ON FUNCTION pg_ls_dir(text) TO {role};"},
     };
 }
 
