@@ -89,7 +89,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release IS
 'Frees a key whose outcome is unknown. Its retry then runs the handler again, so undo the first '
-'request''s writes beforehand. Returns false for any other key. Example: see docs/own-commits.md.';
+'request''s writes beforehand. Returns false for any other key. Example: see docs/production.md.';
 
 -- Returns response_status and response_body for the row, as idempotency_close would make them.
 CREATE FUNCTION @extschema@.idempotency_stored_form(
@@ -228,7 +228,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_resolve IS
 'Stores a response for a key whose outcome is unknown, so that its retries get that response. '
 'Raises 55000 for any other key. For a body that is not JSON, pass a JSON string, and its '
-'`Content-Type` in `headers`. Example: see docs/own-commits.md.';
+'`Content-Type` in `headers`. Example: see docs/production.md.';
 
 -- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION

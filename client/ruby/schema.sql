@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = '180cdcdefd35f72728dbe3a043a218d646d0c19a691bd894fb53538eba8e0f23';
+SET LOCAL idempotency_migrate.portable_hash = '0edee32dbf38c575e5262cb539369c044edd36f2351a227e54c3e05be1392900';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1099,7 +1099,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release IS
 'Frees a key whose outcome is unknown. Its retry then runs the handler again, so undo the first '
-'request''s writes beforehand. Returns false for any other key. Example: see docs/own-commits.md.';
+'request''s writes beforehand. Returns false for any other key. Example: see docs/production.md.';
 
 -- Returns response_status and response_body for the row, as idempotency_close would make them.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_stored_form(
@@ -1238,7 +1238,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_resolve IS
 'Stores a response for a key whose outcome is unknown, so that its retries get that response. '
 'Raises 55000 for any other key. For a body that is not JSON, pass a JSON string, and its '
-'`Content-Type` in `headers`. Example: see docs/own-commits.md.';
+'`Content-Type` in `headers`. Example: see docs/production.md.';
 
 -- Every role may call these functions, because they need the caller's own privileges on the table.
 GRANT EXECUTE ON FUNCTION
