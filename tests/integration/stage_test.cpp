@@ -24,8 +24,9 @@ TEST_F(Events, NameEveryOutcome) {
     send(request(key), creating());
     send(request(key, "{}"), creating());
     send(request(new_key()), responding(429));
-    EXPECT_THAT(observer.events(), ::testing::ElementsAre("started", "stored 201", "replayed 201", "refused 422 idempotency_key_reuse",
-                                                          "started", "not_stored 429"));
+    EXPECT_THAT(observer.events(),
+                ::testing::ElementsAre("started", "stored 201", "replayed 201", "refused 422 idempotency_key_reuse",
+                                       "started", "not_stored 429"));
 }
 
 TEST_F(StoredFinal, AnyTextWithItsHeaders) {

@@ -29,7 +29,7 @@ with_service() { # PROGRAM CONNINFO COMMAND...
   if wait "$server"; then ok "$1 ends without a fault after $3"; else not_ok "$1 has a fault" && tail -n 100 "$work/server"; fi
 }
 conformance() { "$protocol/check.py" "$url" dbname=stage --service stage --log "$work/server" "$@"; } # [TEST...]
-random_handlers() { "$here/random_handlers.py" "$url" 'user=service dbname=stage' "$@"; } # [FIRST LAST]
+random_handlers() { "$here/random_handlers.py" "$url" 'user=service dbname=stage' "$@"; }             # [FIRST LAST]
 proxied="host=127.0.0.1 port=$port"
 at_most_once() { "$protocol/check.py" "$url" dbname=stage --service at_most_once --log "$work/server" "$@"; } # [TEST...]
 
