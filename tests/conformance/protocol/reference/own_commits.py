@@ -112,7 +112,8 @@ class OwnCommits:
         if closed.status:
             is_unknown = code_of(response_of(closed)) == "outcome_unknown"
         else:
-            has_effect = closed.next == "send" or told.get("marked") and not told["single_commit"]
+            may_have_more = "marked" in told and not told["single_commit"]
+            has_effect = closed.next == "send" or may_have_more
             is_unknown = response.status >= 500 and "temporary" not in told and has_effect
         if is_unknown:
             report("failed", closed.status or response.status, "outcome_unknown")
