@@ -1,7 +1,8 @@
 // idempotency_mark: notes in the key of an attempt with own commits that its handler has written. sql/own_commits.sql
 // describes the row.
+#include "mark.hpp"
+
 #include "citus.hpp"
-#include "key_table.hpp"
 #include "pg/as_owner.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
@@ -114,6 +115,22 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
 }
 
 }  // namespace
+
+void mark_claimed_key(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
+    mark(lock_owned_table(schema, RowExclusiveLock), principal_id, key, attempt, /*always=*/false);
+}
+
+void unmark_lost_claim(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
+    static pg::Statement unmark(
+        "UPDATE %s.idempotency_keys SET response_status = 100"
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 101"
+        " AND NOT response_body ? 'first_status'");
+    const pg::Spi spi;
+    const pg::LocalSettings settings;
+    settings.set("enable_seqscan", "off");
+    unmark.execute(schema, {principal_id, key, attempt}, pg::Sees::now);
+}
+
 }  // namespace idempotency
 
 PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = '0edee32dbf38c575e5262cb539369c044edd36f2351a227e54c3e05be1392900';
+SET LOCAL idempotency_migrate.portable_hash = 'c07e5a64e99bf504efb902d86637483935abed00e57f6cb9e99c75db1ab50b74';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -3068,6 +3068,7 @@ DECLARE
   key uuid;
   step_key uuid;
   attempt uuid;
+  marks_first boolean := false;
   meeting record;
   action text;
   fingerprint bytea;
@@ -3108,7 +3109,13 @@ BEGIN
       "create_principal": "true or false",
       "guest": "true or false",
       "replay_cookies": "true or false",
+      "mark_first": "true or false",
       "by_script": "true or false"}');
+    marks_first := request @> '{"mark_first": true}';
+    IF marks_first AND request ->> 'attempt' IS NULL THEN
+      PERFORM @extschema@.idempotency_refuse_member(
+        'request', 'mark_first', 'left out if there is no attempt');
+    END IF;
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
     is_guest := request -> 'guest' = 'true';
   END IF;
@@ -3197,6 +3204,9 @@ BEGIN
         principal, coalesce(step_key, key), action, candidate, ttl, NULL, true, key, attempt);
     END LOOP;
     IF claim.outcome = 'in_progress' THEN
+      IF marks_first THEN
+        PERFORM @extschema@.idempotency_unmark_lost_claim(principal, key, attempt);
+      END IF;
       meeting := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
         coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
       IF meeting.verdict = 'free' THEN
@@ -3223,6 +3233,10 @@ BEGIN
     IF claim.outcome <> 'started' THEN
       RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
     END IF;
+  END IF;
+
+  IF marks_first THEN
+    ignored := @extschema@.idempotency_set_mark(principal, key, attempt, true);
   END IF;
 
   -- Limit the idle time, because a handler can wait for something that waits for its locks, such as
@@ -3447,6 +3461,24 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_takeover_seconds IS
 'Internal: the setting takeover_after in whole seconds.';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_unmark_lost_claim(principal uuid, id uuid, attempt uuid)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+AS $$
+BEGIN
+  UPDATE @extschema@.idempotency_keys
+  SET response_status = 100
+  WHERE principal_id = principal AND key = id AND resource_id = attempt
+  AND state = 'in_progress' AND response_status = 101 AND NOT response_body ? 'first_status';
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unmark_lost_claim IS
+'Internal: takes back the mark of an earlier idempotency_open with mark_first and this attempt. '
+'Its reply was lost, so no handler has run, and the attempt can claim the key again.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_attempt_of(request jsonb)
 RETURNS uuid
 LANGUAGE plpgsql
@@ -3600,6 +3632,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_mark,
   @extschema@.idempotency_set_mark,
   @extschema@.idempotency_takeover_seconds,
+  @extschema@.idempotency_unmark_lost_claim,
   @extschema@.idempotency_attempt_of,
   @extschema@.idempotency_after_attempt,
   @extschema@.idempotency_during_attempt,
