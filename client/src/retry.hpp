@@ -21,6 +21,12 @@ public:
     CutOff() : Error("08006", "the connection was lost during a long attempt, so the handler does not run again") {}
 };
 
+/// A failure without a SQLSTATE, so nobody knows whether the statement was sent. It counts as 08001 and not as 08006,
+/// because each request would otherwise leave a thread behind for as long as the database is down.
+struct Unexplained : Error {
+    explicit Unexplained(const std::string& message) : Error("08001", message) {}
+};
+
 /// Whether the error says that the session has ended, and its transaction with it.
 [[nodiscard]] bool is_loss(std::string_view sqlstate);
 

@@ -37,6 +37,8 @@ struct Service::State {
     const Options options;  ///< its views refer to the two strings above
     Turns turns;
     std::atomic_flag has_warned_of_default_mode;
+    std::atomic<bool> refuses_mark_first = false;  ///< the database is older than 1.7
+    std::atomic<bool> may_be_down = false;         ///< the last idempotency_open has ended with retry::Unexplained
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:

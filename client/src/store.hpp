@@ -49,6 +49,8 @@ void add_settings(Installation& installation, const protocol::Values& row);
 [[nodiscard]] std::string with_step(std::string facts, std::string_view name);
 /// Adds the id of an attempt with own commits to the result of facts_of().
 [[nodiscard]] std::string with_attempt(std::string facts, const Uuid& attempt);
+/// Asks idempotency_open to mark the key too. `facts` is a result of with_attempt().
+[[nodiscard]] std::string with_mark(std::string facts);
 /// Adds older fingerprints to a result of facts_of() that has none.
 [[nodiscard]] std::string with_older(std::string facts, const std::vector<std::string>& fingerprints);
 
@@ -106,6 +108,9 @@ inline constexpr std::string_view key_is_not_new = "22004";
 [[nodiscard]] Result result_in(const Installation& installation, protocol::Values row);
 /// Whether idempotency_open says that the key belongs to another request. The status of that problem is a setting.
 [[nodiscard]] bool is_reuse(const Result& result);
+
+/// Whether idempotency_open says request_in_progress without a request to wait, as it does after its wait for a lock.
+[[nodiscard]] bool has_waited_in_vain(const Result& result);
 
 /// The age of the attempt that idempotency_open tells us to wait for. It is 0 if the database is too old to say.
 [[nodiscard]] std::chrono::milliseconds age_of_attempt(const Result& result);

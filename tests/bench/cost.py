@@ -66,7 +66,7 @@ CASES = [
     Case("Stage", "libpq", "Stage", "transaction", Trips(9, 10, 10, 10)),
     Case("libpqxx", "libpqxx", ONE, "transaction", Trips(10, 11, 11, 11)),
     Case("libpqxx with own commits", "libpqxx", OWN, "transaction", Trips(10, 12, 12, 12)),
-    Case("AtMostOnce", "libpqxx", AT_MOST_ONCE, "transaction", Trips(10, 13, 13, 13)),
+    Case("AtMostOnce", "libpqxx", AT_MOST_ONCE, "transaction", Trips(10, 12, 12, 12)),
     Case("Express", "Express", ONE, "autocommit", Trips(8, 10, 10, 10)),
     Case("Express in a transaction", "Express", ONE, "transaction", Trips(10, 12, 12, 12)),
     Case("Express with own commits", "Express", OWN, "autocommit", Trips(8, 10, 10, 10)),
@@ -78,7 +78,7 @@ CASES = [
     Case("Rails in a transaction", "Rails", ONE, "transaction", RAILS_IN_TRANSACTION),
 ]
 # Waits for the disk, without and with a key. The close waits, and so does a mark that is not part
-# of a commit of the handler. The claim adds a wait only in the SQL-only installation.
+# of a commit of the handler. A claim without a mark adds a wait only in the SQL-only installation.
 WAITS = {
     ("Stage", "transaction"): (1, 1),
     (ONE, "transaction"): (1, 1),
@@ -143,7 +143,7 @@ class Trial:
         with server.holding_commits():
             for case, service in self._services.items():
                 without_key, with_key = WAITS[case.way, case.mode]
-                claim_waits = self._installation != "extension" and case.way in (OWN, AT_MOST_ONCE)
+                claim_waits = self._installation != "extension" and case.way == OWN
                 expected = without_key, with_key + claim_waits
                 path = f"/{case.mode}/typical"
                 counts = tuple(

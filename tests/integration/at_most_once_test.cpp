@@ -1,5 +1,6 @@
 // What the conformance program cannot show of AtMostOnce: faults in its own statements, its rules and its adapters.
 // Run by tests/integration/run.sh.
+#include <atomic>
 #include <thread>
 
 #include "adapters/at_most_once_httplib.hpp"
@@ -17,6 +18,10 @@ protected:
 
     std::string run_statement(const std::string& sql, const std::string& parameter) {
         before(sql);
+        if (is_before_1_7 && parameter.find("mark_first") != std::string::npos) {
+            ++refusals;
+            throw Error("22023", "request has an unknown member");
+        }
         const idempotency::Loan loan(pool);
         auto result = Transaction(loan.connection).execute(sql, {parameter})[0][0].as<std::string>();
         after(sql);
@@ -33,6 +38,8 @@ protected:
     }
 
     const std::string key = new_key();
+    bool is_before_1_7 = false;  ///< plays a database that does not know the member mark_first
+    int refusals = 0;
     std::function<void(const std::string& sql)> before = [](const std::string&) {};
     std::function<void(const std::string& sql)> after = before;
     std::optional<AtMostOnce> once{std::in_place, std::bind_front(&AtMostOnceTest::run_statement, this),
@@ -54,7 +61,84 @@ TEST_F(AtMostOnceTest, OneLostReplyToEachStatementDoesNoHarm) {
     EXPECT_EQ(runs, 1);
 }
 
+TEST_F(AtMostOnceTest, RequestNeedsTwoStatements) {
+    order(request(new_key()));
+    int statements = 0;
+    before = [&](const std::string&) { ++statements; };
+    EXPECT_EQ(order(request(key)).status, 201);
+    EXPECT_EQ(statements, 2);
+}
+
+TEST_F(AtMostOnceTest, OlderDatabaseIsAskedOnlyOnceToMarkWithTheClaim) {
+    is_before_1_7 = true;
+    int marks = 0;
+    before = [&](const std::string& sql) { marks += calls(sql, "mark") ? 1 : 0; };
+    EXPECT_EQ(order(request(key)).status, 201);
+    EXPECT_EQ(order(request(new_key())).status, 201);
+    EXPECT_EQ(marks, 2);
+    EXPECT_EQ(refusals, 1);
+}
+
+TEST_F(AtMostOnceTest, KeyIsFreedIfNoReplyToItsClaimArrives) {
+    after = [request_thread = std::this_thread::get_id()](const std::string& sql) {
+        if (calls(sql, "open") && std::this_thread::get_id() == request_thread) {
+            throw std::runtime_error("lost");
+        }
+    };
+    EXPECT_EQ(order(request(key)).status, 503);
+    once.reset();
+    EXPECT_EQ(runs, 0);
+    EXPECT_EQ(order(request(key), AtMostOnce(pool)).status, 201);
+}
+
+TEST_F(AtMostOnceTest, OutageLeavesNoThreadBehindForEachRequest) {
+    order(request(new_key()));
+    const std::thread::id request_thread = std::this_thread::get_id();
+    std::atomic<bool> is_down = true;
+    std::atomic<int> closes = 0;
+    before = [&](const std::string& sql) {
+        if (std::this_thread::get_id() == request_thread) {
+            throw std::runtime_error("no connection");
+        }
+        is_down.wait(true);
+        closes += calls(sql, "close") ? 1 : 0;
+    };
+    for (int count = 0; count < 5; ++count) {
+        EXPECT_EQ(order(request(new_key())).status, 503);
+    }
+    is_down = false;
+    is_down.notify_all();
+    once.reset();
+    EXPECT_EQ(closes, 1);
+}
+
+TEST_F(AtMostOnceTest, ThrownResponseIsTreatedLikeAReturnedOne) {
+    const AtMostOnce for_throwers(pool, {.observer = &observer}, [](const std::exception_ptr& exception) {
+        try {
+            std::rethrow_exception(exception);
+        } catch (int status) {
+            return Response::json(status, R"({"thrown": true})");
+        }
+    });
+    const auto throwing = [&](const std::string& its_key, auto thrown) {
+        return for_throwers.handle(operation, actor, request(its_key), [&]() -> Response { throw thrown; });
+    };
+    const Response refused = throwing(key, 400);
+    EXPECT_EQ(refused.status, 400);
+    expect_same_response(refused, order(request(key)));
+
+    const std::string limited = new_key();
+    EXPECT_EQ(throwing(limited, 429).status, 429);
+    EXPECT_EQ(order(request(limited)).status, 201);
+
+    const std::string failed = new_key();
+    EXPECT_THROW((void)throwing(failed, std::out_of_range("a test")), std::out_of_range);
+    EXPECT_EQ(code(order(request(failed))), "outcome_unknown");
+    EXPECT_THROW((void)throwing("", 400), int);  // without a key, the server handles it
+}
+
 TEST_F(AtMostOnceTest, MarkWithoutAReplyFreesTheKeyAndDoesNotRunTheHandler) {
+    is_before_1_7 = true;
     after = [](const std::string& sql) {
         if (calls(sql, "mark")) {
             throw std::runtime_error("card 4711");
@@ -69,6 +153,7 @@ TEST_F(AtMostOnceTest, MarkWithoutAReplyFreesTheKeyAndDoesNotRunTheHandler) {
 }
 
 TEST_F(AtMostOnceTest, RefusedMarkDoesNotRunTheHandler) {
+    is_before_1_7 = true;
     after = [this](const std::string& sql) {
         if (calls(sql, "open")) {  // as after a crash that has lost the claim
             database.value("DELETE FROM idempotency_keys");

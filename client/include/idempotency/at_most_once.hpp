@@ -1,5 +1,5 @@
-// AtMostOnce makes the requests of an existing service safe to retry. It works with any HTTP server and any database
-// library, and your handlers stay as they are.
+// AtMostOnce makes the requests of an existing service safe to retry. It works with any database library, and with any
+// HTTP server whose handlers return or fill their response. Such handlers stay as they are. This header needs C++20.
 //
 // A FIRST ROUTE
 //
@@ -41,6 +41,18 @@
 //
 //     const idempotency::Operation order{.action = "orders.create", .temporary_statuses = {503}};
 //
+// If your handlers throw their 4xx, say which response an exception stands for. A thrown 400 is then replayed, and a
+// thrown 429 lets the retry run. Any exception that you do not catch here is still a failure:
+//
+//     const idempotency::AtMostOnce for_throwers(pool, {.key_format = "text"}, [](const std::exception_ptr& exception)
+//     {
+//         try {
+//             std::rethrow_exception(exception);
+//         } catch (const std::invalid_argument& error) {
+//             return idempotency::http::Response{400, {}, error.what()};
+//         }
+//     });
+//
 // A KEY FOR ANOTHER SERVICE
 //
 // A handler can take a context. Among other things, it makes keys that are the same in each retry:
@@ -64,6 +76,7 @@
 // docs/stage.md shows how to install the tables, and when Stage or an adapter for libpqxx or Drogon suits you better.
 #pragma once
 
+#include <exception>
 #include <functional>
 #include <memory>
 #include <string>
@@ -115,17 +128,25 @@ public:
     /// instead.
     using RunStatement = std::function<std::string(const std::string& sql, const std::string& parameter)>;
 
+    /// Returns the response that a handler's exception stands for, and throws if it stands for none. It is called only
+    /// for a request with a key, so return what your server sends for that exception without a key.
+    using ResponseOfException = std::function<http::Response(const std::exception_ptr& exception)>;
+
     /// Keeps the keys in the database of `connections`, which is usually a Pool. It connects only when a request has a
     /// key. Link idempotency::idempotency.
     /// @param connections must outlive this object
     /// @throws ProgramError if the option key_format or header is not valid
     explicit AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options = {});
+    /// The same for handlers that throw some of their responses.
+    AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options, ResponseOfException response_of);
 
     /// Keeps the keys in the database that `run_statement` reaches. This needs no libpq, so you can link
     /// idempotency::protocol.
     /// @param run_statement is copied, and what it refers to must outlive this object
     /// @throws ProgramError if the function is empty, or the option key_format or header is not valid
     explicit AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options = {});
+    /// The same for handlers that throw some of their responses.
+    AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options, ResponseOfException response_of);
 
     /// If the database was gone at the end of a request, a thread is still trying to store that response. The
     /// destructor waits for such threads, which give up after a minute. No call of handle() may be running.
@@ -149,8 +170,8 @@ public:
     /// @param handler runs in this thread, and only after the mark has committed
     /// @return the response of the handler, a replay, or a problem document (RFC 9457). If the database is unavailable
     /// before the handler runs, that is a 503, and the client can retry. PostgreSQL can respell a body that is JSON.
-    /// @throws the exception of the handler, after the key has been closed as for a 500. Errors of the database never
-    /// become exceptions.
+    /// @throws the exception of the handler, or of your ResponseOfException, after the key has been closed as for a
+    /// 500. Errors of the database never become exceptions.
     [[nodiscard]] http::Response handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
                                         const http::Request& request,
                                         const std::function<http::Response()>& handler) const;

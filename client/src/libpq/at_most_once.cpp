@@ -33,4 +33,9 @@ AtMostOnce::AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& o
     : state_(
           std::make_unique<State>(std::bind_front(run_on_loan, std::ref(connections)), /*is_binary=*/true, options)) {}
 
+AtMostOnce::AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options, ResponseOfException response_of)
+    : AtMostOnce(connections, options) {
+    state_->response_of_exception = std::move(response_of);
+}
+
 }  // namespace idempotency

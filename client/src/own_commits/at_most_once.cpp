@@ -8,6 +8,7 @@
 #include "at_most_once_state.hpp"
 #include "call.hpp"
 #include "log_text.hpp"
+#include "retry.hpp"
 #include "store.hpp"
 
 namespace idempotency {
@@ -18,8 +19,7 @@ protocol::Values run_as_text(const AtMostOnce::RunStatement& run_statement, bool
                              const protocol::Query& query) {
     const store::TextQuery text = store::as_text(query);
     // An exception without a SQLSTATE can stand for a stale connection or a lost reply. Each of our statements can be
-    // repeated, which cures both. The exception does not become 08006, because each request would then leave a thread
-    // behind for as long as the database is down.
+    // repeated, which cures both.
     for (bool is_last_try = false;; is_last_try = true) {
         try {
             return store::row_in(run_statement(text.sql, text.parameter));
@@ -29,10 +29,9 @@ protocol::Values run_as_text(const AtMostOnce::RunStatement& run_statement, bool
             throw;
         } catch (...) {
             if (is_last_try) {
-                throw Error(
-                    "08001",
+                throw retry::Unexplained(
                     "the database counts as unavailable, because the function that runs a statement has thrown: " +
-                        log_text(std::current_exception(), log_messages));
+                    log_text(std::current_exception(), log_messages));
             }
         }
     }
@@ -82,6 +81,18 @@ own_commits::Next start(own_commits::Exchange& exchange, const Operation& operat
     return exchange.start(sender);
 }
 
+http::Response call(const std::function<http::Response(AtMostOnce::Context&)>& handler, AtMostOnce::Context& context,
+                    const AtMostOnce::ResponseOfException& response_of_exception) {
+    try {
+        return handler(context);
+    } catch (...) {
+        if (!response_of_exception) {
+            throw;
+        }
+        return response_of_exception(std::current_exception());
+    }
+}
+
 // idempotency_close takes a body without a Content-Type for JSON, unless that header is present and empty.
 http::Response with_empty_type(http::Response response) {
     if (!response.body.empty() && !response.headers.get("Content-Type")) {
@@ -118,6 +129,11 @@ AtMostOnce::AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& opti
                                      /*is_binary=*/false, options);
 }
 
+AtMostOnce::AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options, ResponseOfException response_of)
+    : AtMostOnce(std::move(run_statement), options) {
+    state_->response_of_exception = std::move(response_of);
+}
+
 AtMostOnce::~AtMostOnce() = default;
 
 const std::string& AtMostOnce::header() const noexcept { return state_->service.header(); }
@@ -138,7 +154,8 @@ http::Response AtMostOnce::handle(const Operation& operation, const std::variant
         const bool is_keyed = order.attempt != nullptr;
         context.emplace(Context(exchange.context(), is_keyed));
         try {
-            http::Response response = is_keyed ? with_empty_type(handler(*context)) : handler(*context);
+            http::Response response =
+                is_keyed ? with_empty_type(call(handler, *context, state_->response_of_exception)) : handler(*context);
             const auto body = context->is_streamed_ ? own_commits::Body::streamed : own_commits::Body::whole;
             return exchange.handled(std::move(response), *context, body);
         } catch (...) {

@@ -13,6 +13,7 @@ struct AtMostOnce::State {
     // NOLINTBEGIN(*-non-private-member-variables-in-classes): only AtMostOnce sees them
     const own_commits::RunQuery run_query;
     const protocol::Service service;
+    ResponseOfException response_of_exception;  ///< can be empty
     own_commits::Background background;
     // NOLINTEND(*-non-private-member-variables-in-classes)
 };

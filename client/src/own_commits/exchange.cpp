@@ -101,6 +101,8 @@ Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
     }
     // Each idempotency_open of this request has the same attempt id, so it recognises a claim whose reply was lost.
     call_.facts = store::with_attempt(std::move(call_.facts), random_uuid());
+    // During an outage, each request whose open may have marked its key would leave a thread behind to free it.
+    marks_with_claim_ = call_.marks_first && !call_.service->refuses_mark_first && !call_.service->may_be_down;
     return open();
 }
 
@@ -109,7 +111,8 @@ Next Exchange::Machine::open() {
     if (!installation_) {
         return then(store::find_schema(), &Machine::found_schema);
     }
-    return then(store::open(*installation_, call_.facts, std::nullopt), &Machine::opened);
+    const std::string facts = marks_with_claim_ ? store::with_mark(call_.facts) : call_.facts;
+    return then(store::open(*installation_, facts, std::nullopt), &Machine::opened);
 }
 
 Next Exchange::Machine::found_schema() {
@@ -127,12 +130,17 @@ Next Exchange::Machine::found_settings() {
 
 Next Exchange::Machine::opened() {
     store::Result result = store::result_in(*installation_, std::move(row_));
+    call_.service->may_be_down = false;
+    if (was_refused_) {
+        call_.service->refuses_mark_first = true;
+    }
     if (result.next == "run") {
         return claimed(result.claim.value());
     }
-    is_unsettled_ = false;  // no earlier open of this attempt has claimed the key
+    // No earlier open of this attempt has claimed the key, unless this one has waited in vain for that one's commit.
+    is_unsettled_ = is_unsettled_ && marks_with_claim_ && store::has_waited_in_vain(result);
     if (in_background_until_) {
-        return respond({});
+        return is_unsettled_ && may_try_again() ? try_again("", &Machine::open) : respond({});
     }
     if (result.next == "commit_and_again") {
         if (std::exchange(has_added_principal_, true)) {
@@ -158,12 +166,15 @@ Next Exchange::Machine::claimed(const std::string& claim) {
     attempt_ = std::make_shared<Attempt>(
         MarkSql{marks.first, marks.commit, marks.commit_with_effect, marks.recover, marks.always});
     is_unsettled_ = true;
+    if (marks_with_claim_) {
+        attempt_->note_mark();
+    }
     if (in_background_until_) {  // the client has got a 503, so the key has to be free for its retry
-        outcome_ = {{503, {}, {}}};
+        outcome_ = {.response = {503, {}, {}}, .has_run = !marks_with_claim_};
         return close();
     }
     tries_ = 1;
-    return call_.marks_first ? mark() : handle();
+    return call_.marks_first && !marks_with_claim_ ? mark() : handle();
 }
 
 Next Exchange::Machine::mark() {

@@ -89,6 +89,8 @@ private:
     int tries_ = 1;  ///< the tries in this phase
     int waits_ = 0;  ///< how often we have waited for another attempt with this key
     bool has_added_principal_ = false;
+    bool marks_with_claim_ = false;  ///< idempotency_open gets the member mark_first
+    bool was_refused_ = false;       ///< idempotency_open has raised 22023, perhaps because of that member
 
     std::string claim_;
     Clock::duration takeover_time_{};
