@@ -39,7 +39,7 @@ history() { # WAY [COMMAND...]
   counts+=("$histories/$1.txt")
   case $1 in
     own_*) with_own_commits=$1 ;;
-    at_most_once) marking_first=$1 ;;
+    at_most_once*) marking_first=$1 ;;
     *) in_one_transaction=$1 ;;
   esac
 }
@@ -75,6 +75,7 @@ of_service() { # WAY SERVICE
 reference=tests/conformance/protocol/reference
 every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
 every_way+=' own_reference own_broken own_broken_resolve own_node own_django own_rails own_libpqxx at_most_once at_most_once_broken'
+every_way+=' at_most_once_go at_most_once_java'
 if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_reference at_most_once}; fi
 in_one_transaction='' with_own_commits='' marking_first='' counts=()
 for way in ${ways/#all/$every_way}; do
@@ -88,6 +89,7 @@ for way in ${ways/#all/$every_way}; do
     node | own_node) of_service "$way" express ;;
     python) of_service python flask ;;
     fastify | hono | django | own_django | fastapi | rails | own_rails) of_service "$way" "${way#own_}" ;;
+    at_most_once_go | at_most_once_java) of_service "$way" "${way##*_}" ;;
     own_reference) history own_reference "$reference/service.py" '' ;;
     own_broken) broken_history ;;
     own_broken_resolve) history_with_overwritten_responses ;;

@@ -11,6 +11,8 @@ CLIENTS = {
     "cpp": "`Stage`",
     "libpqxx": "libpqxx",
     "at_most_once": "`AtMostOnce`",
+    "at_most_once_go": "Go",
+    "at_most_once_java": "Java",
     "node": "Express",
     "python": "Flask",
     "fastapi": "FastAPI",
