@@ -256,14 +256,14 @@ TEST_F(AtMostOnceTest, OtherRulesAreRefusedByName) {
     EXPECT_THROW(AtMostOnce{AtMostOnce::RunStatement()}, idempotency::ProgramError);
 }
 
-TEST_F(AtMostOnceTest, PoolNeedsThreeRoundTripsAndOneForAReplay) {
+TEST_F(AtMostOnceTest, PoolNeedsTwoRoundTripsAndOneForAReplay) {
     Proxy proxy(database.conninfo());
     idempotency::Pool one_connection(proxy.conninfo(), 1);
     const AtMostOnce on_pool(one_connection);
     order(request(new_key()), on_pool);
     proxy.round_trips();
     order(request(key), on_pool);
-    EXPECT_EQ(proxy.round_trips(), 3);
+    EXPECT_EQ(proxy.round_trips(), 2);
     order(request(key), on_pool);
     EXPECT_EQ(proxy.round_trips(), 1);
 }

@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = 'c07e5a64e99bf504efb902d86637483935abed00e57f6cb9e99c75db1ab50b74';
+SET LOCAL idempotency_migrate.portable_hash = '5ef016c787b15a54c101c2b2e16f5ad74dc6cb2fec6f06c765963031929c6d6d';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -3236,7 +3236,7 @@ BEGIN
   END IF;
 
   IF marks_first THEN
-    ignored := @extschema@.idempotency_set_mark(principal, key, attempt, true);
+    ignored := @extschema@.idempotency_mark(principal, key, attempt, true);
   END IF;
 
   -- Limit the idle time, because a handler can wait for something that waits for its locks, such as

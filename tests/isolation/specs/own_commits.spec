@@ -35,6 +35,15 @@ step retry_fails   { ROLLBACK; }
 session other_retry
 step retries_too   { SELECT attempt(1, 13); }
 
+# A library that marks first has given up on a connection whose transaction is still open.
+session lost_claim
+step claims_marked { BEGIN; SELECT attempt(2, 21, jsonb_build_object('mark_first', true)); }
+step claim_commits { COMMIT; }
+
+session same_attempt
+step opens_again   { SELECT attempt(2, 21, jsonb_build_object('mark_first', true)); }
+step looks_at_mark { SELECT response_status FROM idempotency_keys WHERE key = key(2); }
+
 session operator
 step resolves      { BEGIN; SELECT idempotency_resolve('00000000-0000-7000-8000-000000000001', key(1), 402); }
 step releases      { BEGIN; SELECT idempotency_release('00000000-0000-7000-8000-000000000001', key(1)); }
@@ -72,3 +81,6 @@ permutation writes marks commits fails resolves resolves_too is_done retries
 permutation writes marks commits fails releases resolves_too is_done retries
 permutation writes marks commits is_silent resolves succeeds is_done retries
 permutation writes marks commits is_silent begin_to_end resolves_too end_commits retries
+
+# The second open of an attempt waits for the first, and gets the key with its mark.
+permutation claims_marked opens_again claim_commits looks_at_mark
