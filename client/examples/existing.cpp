@@ -33,6 +33,13 @@ int main() {
         setsockopt(socket, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
     });
 
+    // cpp-httplib calls this for each status from 400 on. A client needs the code in a problem, so that body stays.
+    server.set_error_handler([](const httplib::Request&, httplib::Response& response) {
+        if (response.get_header_value("Content-Type") != "application/problem+json") {
+            response.set_content("<h1>Error " + std::to_string(response.status) + "</h1>", "text/html");
+        }
+    });
+
     idempotency::Pool pool("dbname=shop");
     const idempotency::AtMostOnce once(pool, {.key_format = "text"});
     const auto sender_of = [](const httplib::Request& request) {

@@ -1,0 +1,308 @@
+"""Builds the examples of AtMostOnce on an installed library, and uses them as a client would."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import socket
+import subprocess
+import tempfile
+import textwrap
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import manual
+import psycopg
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+EXAMPLES = ROOT / "client/examples"
+ORDER = '{"sku":"A-1","quantity":2}'
+BAD_ORDER = '{"sku":"A-1","quantity":"many"}'
+Database = psycopg.Connection[tuple[Any, ...]]
+
+
+class Reply(NamedTuple):
+    status: int
+    headers: dict[str, str]
+    body: bytes
+
+    @property
+    def is_replay(self) -> bool:
+        return self.headers.get("idempotent-replay") == "true"
+
+    @property
+    def problem(self) -> tuple[int, str]:
+        assert self.headers["content-type"] == "application/problem+json"
+        return self.status, json.loads(self.body)["code"]
+
+    @property
+    def content(self) -> tuple[int, str | None, object]:
+        """What a key must not change. PostgreSQL can respell JSON."""
+        kind = self.headers.get("content-type")
+        return self.status, kind, json.loads(self.body) if kind == "application/json" else self.body
+
+
+class Service(NamedTuple):
+    port: int
+
+    def begin(self, key: str | None, body: str | None, route: str) -> HTTPConnection:
+        """Sends a request. Without a body it has no Content-Length, as with curl."""
+        connection = HTTPConnection("127.0.0.1", self.port)
+        method, target = route.split()
+        connection.putrequest(method, target)
+        connection.putheader("User", "ann")
+        if key is not None:
+            connection.putheader("Idempotency-Key", key)
+        if body is not None:
+            connection.putheader("Content-Type", "application/json")
+            connection.putheader("Content-Length", str(len(body)))
+        connection.endheaders(None if body is None else body.encode())
+        return connection
+
+    def send(self, key: str | None, body: str | None = ORDER, route: str = "POST /orders") -> Reply:
+        return reply_on(self.begin(key, body, route))
+
+
+def reply_on(connection: HTTPConnection) -> Reply:
+    with closing(connection):
+        response = connection.getresponse()
+        headers = {name.lower(): value for name, value in response.getheaders()}
+        assert len(headers) == len(response.getheaders()), "a header was sent twice"
+        return Reply(response.status, headers, response.read())
+
+
+def run(*command: str | Path, **environment: str) -> str:
+    return subprocess.check_output(command, text=True, cwd=ROOT, env=os.environ | environment)
+
+
+def count(database: Database, rows: str = "orders") -> int:
+    [(number,)] = database.execute(f"SELECT count(*) FROM {rows}").fetchall()
+    return int(number)
+
+
+def free_port() -> int:
+    return int(run("bash", "-c", ". tests/support/lib.sh && free_port"))
+
+
+@pytest.fixture(scope="module")
+def host() -> Iterator[str]:
+    with tempfile.TemporaryDirectory() as folder:
+        os.chmod(folder, 0o755)
+        host = f"{folder}/c"
+        run("tests/support/cluster.sh", "start", host)
+        try:
+            with connect(host, "postgres") as server:
+                server.execute("CREATE DATABASE shop")
+            run("migrations/migrate", "up", f"host={host} port=5432 user=postgres dbname=shop")
+            yield host
+        finally:
+            run("tests/support/cluster.sh", "stop", host)
+
+
+def connect(host: str, name: str = "shop") -> Database:
+    return psycopg.connect(host=host, port=5432, user="postgres", dbname=name, autocommit=True)
+
+
+@pytest.fixture(autouse=True)
+def database(host: str) -> Iterator[Database]:
+    with connect(host) as connection:
+        connection.execute("DROP TABLE IF EXISTS orders")
+        connection.execute("CREATE TABLE orders (sku text NOT NULL, quantity integer NOT NULL)")
+        yield connection
+
+
+@pytest.fixture
+def key() -> str:
+    return f"order-{uuid.uuid4()}"
+
+
+@pytest.fixture(scope="module")
+def library_flags(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    """Installs the library that make has built, as install_library in lib.sh does."""
+    root = tmp_path_factory.mktemp("root")
+    run("cmake", "--install", os.environ.get("BUILD", "build"), DESTDIR=str(root))
+    [folder] = root.rglob("pkgconfig")
+    return flags_of("idempotency libpq", PKG_CONFIG_PATH=str(folder))
+
+
+def flags_of(packages: str, **environment: str) -> list[str]:
+    return shlex.split(run("pkg-config", "--cflags", "--libs", packages, **environment))
+
+
+@contextmanager
+def serving(example: str, flags: list[str], host: str) -> Iterator[Service]:
+    port = free_port()
+    with tempfile.TemporaryDirectory() as folder:
+        source, program = Path(folder, example), Path(folder, "service")
+        source.write_text((EXAMPLES / example).read_text().replace("8080", str(port)))
+        run("g++", "-std=c++20", "-Wall", "-Wextra", "-Werror", source, "-o", program, *flags)
+        libpq = {"PGHOST": host, "PGPORT": "5432", "PGUSER": "postgres"}
+        with subprocess.Popen(program, env=os.environ | libpq) as process:
+            try:
+                while not is_listening(port):
+                    assert process.poll() is None
+                    time.sleep(0.05)
+                yield Service(port)
+            finally:
+                process.kill()
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@pytest.fixture(scope="module")
+def httplib(library_flags: list[str], host: str) -> Iterator[Service]:
+    run("tests/support/packages.sh", "libcpp-httplib-dev")
+    with serving("existing.cpp", library_flags + flags_of("cpp-httplib"), host) as service:
+        yield service
+
+
+@pytest.fixture(scope="module")
+def service(library_flags: list[str], host: str) -> Iterator[Service]:
+    run("tests/support/packages.sh", "libpistache-dev")
+    with serving("existing_pistache.cpp", library_flags + flags_of("libpistache"), host) as started:
+        yield started
+
+
+# The examples that bring their own glue.
+
+
+def test_retry_gets_the_first_response(service: Service, database: Database, key: str) -> None:
+    first, retry = service.send(key), service.send(key)
+    assert (first.is_replay, retry.is_replay, count(database)) == (False, True, 1)
+    assert first.body == retry.body
+    plain = service.send(None)
+    assert plain.content == (201, "application/json", json.loads(ORDER))
+    assert first.content == retry.content == plain.content
+    assert first.headers["location"] == retry.headers["location"] == plain.headers["location"]
+
+
+@pytest.mark.parametrize(
+    "body, route", [(BAD_ORDER, "POST /orders"), (ORDER, "POST /orders?a=1")], ids=["body", "query"]
+)
+def test_another_request_with_the_key_is_refused(
+    service: Service, database: Database, key: str, body: str, route: str
+) -> None:
+    assert service.send(key).status == 201
+    assert service.send(key, body, route).problem == (422, "idempotency_key_reuse")
+    assert count(database) == 1
+
+
+def eight_copies(service: Service, database: Database, key: str | None) -> list[Reply]:
+    """No handler can finish before all copies have been sent."""
+    with database.transaction():
+        database.execute("LOCK orders")
+        connections = [service.begin(key, ORDER, "POST /orders") for _ in range(8)]
+        while count(database, "pg_locks WHERE relation = 'orders'::regclass AND NOT granted") == 0:
+            time.sleep(0.05)
+    return [reply_on(connection) for connection in connections]
+
+
+def test_eight_copies_write_one_row(service: Service, database: Database, key: str) -> None:
+    replies = eight_copies(service, database, key)
+    # On a slow machine, a copy can reach the limit of its wait, and is told to retry.
+    for late in [reply for reply in replies if reply.status == 409]:
+        assert late.problem == (409, "request_in_progress")
+    replies = [service.send(key) if reply.status == 409 else reply for reply in replies]
+    assert (sum(reply.is_replay for reply in replies), count(database)) == (7, 1)
+    plain = eight_copies(service, database, None)
+    assert count(database) == 1 + 8
+    assert [reply.content for reply in replies] == [reply.content for reply in plain]
+
+
+def test_delete_without_a_body_replays(service: Service, database: Database, key: str) -> None:
+    def order_and_delete(key: str | None) -> Reply:
+        service.send(None)
+        return service.send(key, None, "DELETE /orders/A-1")
+
+    plain, first = order_and_delete(None), order_and_delete(key)
+    assert (plain.status, count(database)) == (204, 0)
+    retry = order_and_delete(key)
+    assert (retry.is_replay, count(database)) == (True, 1)
+    assert first.content == retry.content == plain.content
+
+
+def test_body_in_chunks_is_the_same_request(service: Service, key: str) -> None:
+    def send_in_chunks(headers: dict[str, str]) -> Reply:
+        connection = HTTPConnection("127.0.0.1", service.port)
+        headers = headers | {"User": "ann", "Content-Type": "application/json"}
+        connection.request("POST", "/orders", [ORDER[:9].encode(), ORDER[9:].encode()], headers)
+        return reply_on(connection)
+
+    plain, first = send_in_chunks({}), send_in_chunks({"Idempotency-Key": key})
+    retry = service.send(key)
+    assert (plain.status, retry.is_replay) == (201, True)
+    assert first.content == retry.content == plain.content
+
+
+def test_thrown_400_replays(service: Service, key: str) -> None:
+    plain, first, retry = [service.send(each, BAD_ORDER) for each in (None, key, key)]
+    assert (plain.status, first.is_replay, retry.is_replay) == (400, False, True)
+    assert b"Send a sku and a quantity." in plain.body
+    assert first.content == retry.content == plain.content
+
+
+def test_thrown_429_frees_the_key(service: Service, database: Database, key: str) -> None:
+    database.execute("INSERT INTO orders SELECT 'B-2', 1 FROM generate_series(1, 1000)")
+    plain, first = service.send(None), service.send(key)
+    assert plain.status == 429
+    assert first.content == plain.content
+    database.execute("DELETE FROM orders")
+    retry = service.send(key)
+    assert (retry.status, retry.is_replay, count(database)) == (201, False, 1)
+
+
+def fail_and_retry(service: Service, database: Database, key: str) -> None:
+    database.execute("ALTER TABLE orders RENAME TO missing")
+    plain, first = service.send(None), service.send(key)
+    database.execute("ALTER TABLE missing RENAME TO orders")
+    assert plain.status == 500
+    assert first.content == plain.content
+    assert service.send(key).problem == (409, "outcome_unknown")
+    assert count(database) == 0
+    assert service.send(None).status == 201
+
+
+def test_another_exception_is_an_unknown_outcome(
+    service: Service, database: Database, key: str
+) -> None:
+    fail_and_retry(service, database, key)
+
+
+def test_request_without_a_key_is_left_alone(service: Service, database: Database) -> None:
+    keys = count(database, "idempotency_keys")
+    for reply in service.send(None), service.send(None):
+        assert (reply.status, reply.body) == (201, ORDER.encode())
+        of_the_server = {"connection", "content-length", "server"}
+        assert reply.headers.keys() - of_the_server == {"content-type", "location"}
+    assert (count(database), count(database, "idempotency_keys")) == (2, keys)
+
+
+# The error handler of existing.cpp, on cpp-httplib.
+
+
+def test_manual_shows_the_error_handler() -> None:
+    shown = textwrap.indent(manual.example("httplib-error-handler"), "    ")
+    assert shown in (EXAMPLES / "existing.cpp").read_text()
+
+
+def test_error_handler_leaves_problems_alone(
+    httplib: Service, database: Database, key: str
+) -> None:
+    fail_and_retry(httplib, database, key)
+
+
+def test_error_handler_makes_its_page_for_a_replay(httplib: Service, key: str) -> None:
+    plain, first, retry = [httplib.send(each, BAD_ORDER) for each in (None, key, key)]
+    assert plain.content == (400, "text/html", b"<h1>Error 400</h1>")
+    assert retry.is_replay
+    assert first.content == retry.content == plain.content
