@@ -136,6 +136,13 @@ def flags_of(packages: str, **environment: str) -> list[str]:
     return shlex.split(run("pkg-config", "--cflags", "--libs", packages, **environment))
 
 
+def flags_of_oatpp(prefix: Path) -> list[str]:
+    """oat++ has no file for pkg-config."""
+    [headers] = prefix.glob("include/oatpp-1.3.*/oatpp")
+    [library] = prefix.glob("lib*/oatpp-1.3.*/liboatpp.a")
+    return ["-isystem", str(headers), str(library)]
+
+
 @contextmanager
 def serving(example: str, flags: list[str], host: str) -> Iterator[Service]:
     port = free_port()
@@ -168,8 +175,16 @@ def httplib(library_flags: list[str], host: str) -> Iterator[Service]:
 
 @pytest.fixture(scope="module")
 def service(library_flags: list[str], host: str) -> Iterator[Service]:
-    run("tests/support/packages.sh", "libpistache-dev")
-    with serving("existing_pistache.cpp", library_flags + flags_of("libpistache"), host) as started:
+    """The example on Pistache, or the one on oat++ if OATPP names the prefix of its installation.
+
+    Neither Debian nor conda-forge has oat++, so this file cannot install it.
+    """
+    if "OATPP" in os.environ:
+        example, flags = "existing_oatpp.cpp", flags_of_oatpp(Path(os.environ["OATPP"]))
+    else:
+        run("tests/support/packages.sh", "libpistache-dev")
+        example, flags = "existing_pistache.cpp", flags_of("libpistache")
+    with serving(example, library_flags + flags, host) as started:
         yield started
 
 
