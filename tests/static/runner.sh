@@ -24,7 +24,7 @@ read -ra jobs < <(sed -n 's/^ *job: \[\(.*\)\]/\1/p' .github/workflows/check.yml
 test_that 'the jobs of the workflow run each suite of the rest once' \
   diff <(tests/run.sh --list rest | sort) <(tests/run.sh --list "${jobs[@]/#/job-}" | sort)
 test_that 'the list describes each suite, and no other' \
-  diff <(tests/run.sh --list all citus | cut -d . -f 1 | sort -u) <(tests/run.sh --list | sed -nE 's/^  ([a-z].*) \(.*/\1/p' | tr -s ', ' '\n' | cut -d . -f 1 | sort -u)
+  diff <(tests/run.sh --list all citus oatpp | cut -d . -f 1 | sort -u) <(tests/run.sh --list | sed -nE 's/^  ([a-z].*) \(.*/\1/p' | tr -s ', ' '\n' | cut -d . -f 1 | sort -u)
 test_that 'CI refuses an unknown job' ends_with 2 usage .ci/run nonsense
 
 plans() { # GOAL STEP...: of installing and the two builds, make would do exactly these steps

@@ -24,6 +24,7 @@ for package in "$@"; do
     postgresql-VERSION-cron) server_file 'the extension pg_cron' --sharedir extension/pg_cron.control ;;
     libboost-dev) need 'the headers of Boost' has_header boost/version.hpp ;;
     libcli11-dev) library CLI11 ;;
+    libpistache-dev) library libpistache ;;
     libpq-dev) library libpq ;;
     libssl-dev) library libcrypto ;;
     nlohmann-json3-dev) library nlohmann_json ;;
