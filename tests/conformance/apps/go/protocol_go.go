@@ -1,4 +1,4 @@
-// The conformance service of at_most_once.go. See tests/conformance/protocol/README.md.
+// The conformance service of client/go. See tests/conformance/protocol/README.md.
 // Its arguments are the name of a driver, pgx or postgres, and a connection string.
 package main
 
@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"log"
 	"net"
 	"net/http"
 	"os"
@@ -17,6 +16,8 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 	_ "github.com/lib/pq"
+
+	"pg-idempotency/idempotency"
 )
 
 type action struct {
@@ -82,7 +83,9 @@ func perform(r *http.Request, on session, actions []action, results *[]string) {
 		case "later":
 			go func(late []action) {
 				<-r.Context().Value(responded{}).(chan struct{})
-				perform(r, pool, late, new([]string))
+				// net/http cancels the context of a request when it has ended.
+				detached := r.WithContext(context.WithoutCancel(r.Context()))
+				perform(detached, pool, late, new([]string))
 			}(a.Actions)
 		case "sleep":
 			time.Sleep(time.Duration(must(strconv.Atoi(a.Text))) * time.Millisecond)
@@ -139,7 +142,7 @@ func outer(next http.Handler) http.Handler {
 		}()
 		w.Header()["Token"] = r.Header["Token"]
 		if r.Header.Get("Parse-Form") != "" {
-			check(r.ParseForm())
+			r.FormValue("csrf_token")
 		}
 		var on session = pool
 		if statement := r.Header.Get("Prepare"); statement != "" {
@@ -156,27 +159,31 @@ func outer(next http.Handler) http.Handler {
 	})
 }
 
-func userID(r *http.Request) string      { return r.Header.Get("User") }
-func createsAPIKey(r *http.Request) bool { return r.URL.Path == "/own_secret" }
+func rulesOf(r *http.Request) idempotency.Rules {
+	return idempotency.Rules{
+		OneTimeSecret:     r.URL.Path == "/own_secret",
+		TemporaryStatuses: map[string][]int{"/own": {410, 423, 503}, "/any/own": {500}}[r.URL.Path],
+	}
+}
+
+func logEvent(event idempotency.Event) {
+	fmt.Fprintf(os.Stderr, "conformance event: %s %d %s\n", event.Kind, event.Status, event.Detail)
+}
 
 func main() {
 	driver, dsn := os.Args[1], os.Args[2]
 	pool = must(sql.Open(driver, dsn))
 	pool.SetMaxOpenConns(4)
-	routes := http.HandlerFunc(handle)
-
-	keys, err := sql.Open(driver, dsn)
-	if err != nil {
-		log.Fatal(err)
-	}
+	keys := must(sql.Open(driver, dsn))
 	keys.SetMaxOpenConns(2)
-	handler := AtMostOnce{DB: keys, User: userID, HasSecret: createsAPIKey}.Wrap(routes)
-
-	all := http.NewServeMux()
-	all.Handle("/echo/", echoRoutes(AtMostOnce{DB: keys, User: userID}))
-	all.Handle("/", handler)
+	once := idempotency.New(keys, idempotency.Options{
+		Principal: func(r *http.Request) string { return r.Header.Get("User") },
+		Routes:    rulesOf,
+		BodyLimit: 1 << 20,
+		OnEvent:   logEvent,
+	})
 
 	listener := must(net.Listen("tcp", "127.0.0.1:0"))
 	fmt.Printf("listening on http://%s\n", listener.Addr())
-	check(http.Serve(listener, outer(all)))
+	check(http.Serve(listener, outer(once.Wrap(http.HandlerFunc(handle)))))
 }

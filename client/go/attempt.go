@@ -1,0 +1,201 @@
+// One attempt to run a request: its claim and its close, and what follows if PostgreSQL fails.
+// docs/protocol.md has the rules, under "Marking first".
+
+package idempotency
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+)
+
+const (
+	timeToOpen  = 30 * time.Second // more than idempotency_open waits for a lock by default
+	timeToClose = 10 * time.Second // the client's response waits for this
+	longestWait = 250 * time.Millisecond
+)
+
+// An attempt belongs to its request, and then to the background, so it needs no lock.
+type attempt struct {
+	store      *store
+	background *background
+	report     reporter
+	opening    opening
+
+	claim       *claim
+	mayHoldKey  bool // an open has lost its reply, so it may have claimed and marked the key
+	hasRun      bool
+	hasReported bool // the outcome was reported as unknown
+}
+
+func newAttempt(once *AtMostOnce, r *http.Request, user, fingerprint string) *attempt {
+	return &attempt{
+		store:      &once.store,
+		background: &once.background,
+		report:     once.reporterFor(r),
+		opening: opening{
+			User:        user,
+			Key:         keyOf(r),
+			KeyFormat:   "text",
+			Action:      actionOf(r),
+			Fingerprint: fingerprint,
+			Attempt:     randomUUID(),
+		},
+	}
+}
+
+// open claims and marks the key, in which case the reply says run. While another request holds the
+// key, open waits, unless the client has gone.
+func (a *attempt) open(client context.Context) (reply, error) {
+	began := time.Now()
+	opened, err := a.openOrGiveUp()
+	for err == nil && opened.next == "wait" {
+		waited := time.Since(began)
+		if waited >= opened.waitLimit || client.Err() != nil {
+			break
+		}
+		time.Sleep(min(10*time.Millisecond+waited/2, longestWait))
+		opened, err = a.openOrGiveUp()
+	}
+
+	if err == nil && opened.next == "run" && !a.claim.isMarked {
+		err = withRetries(timeToOpen, func(ctx context.Context) error {
+			return a.store.mark(ctx, a.claim)
+		})
+		if err != nil {
+			a.free()
+		}
+	} else if a.mayHoldKey {
+		a.background.add(job{try: a.tryToFree, giveUp: a.giveUp})
+	}
+	return opened, err
+}
+
+func (a *attempt) openOrGiveUp() (opened reply, err error) {
+	err = withRetries(timeToOpen, func(ctx context.Context) error {
+		opened, err = a.tryToOpen(ctx)
+		return err
+	})
+	return opened, err
+}
+
+func (a *attempt) tryToOpen(ctx context.Context) (reply, error) {
+	opened, err := a.store.open(ctx, a.opening)
+	if err == nil && opened.next == "commit_and_again" { // PostgreSQL has added the principal
+		opened, err = a.store.open(ctx, a.opening)
+	}
+	if err != nil {
+		a.mayHoldKey = a.mayHoldKey || mayHaveCommitted(err)
+		return reply{}, err
+	}
+	if opened.next == "commit_and_again" {
+		return reply{}, temporaryError{errors.New("the principal that was just added is gone")}
+	}
+	a.claim = opened.claim
+	// The request in progress can be our own lost transaction, which has yet to commit.
+	a.mayHoldKey = a.mayHoldKey && opened.problemCode() == "request_in_progress"
+	return opened, nil
+}
+
+// freeing ends an attempt whose handler has not run, so that the client's retry runs.
+var freeing = ending{Status: http.StatusServiceUnavailable, Temporary: true}
+
+func (a *attempt) free() {
+	a.closeOrLeave(freeing)
+}
+
+// tryToFree takes back a claim whose reply was lost, and then frees its key.
+func (a *attempt) tryToFree(ctx context.Context) error {
+	if a.claim == nil {
+		if _, err := a.tryToOpen(ctx); err != nil {
+			return err
+		}
+	}
+	if a.mayHoldKey {
+		return temporaryError{errors.New("the key is still in progress")}
+	}
+	if a.claim == nil {
+		return nil
+	}
+	_, err := a.tryToClose(ctx, freeing)
+	return err
+}
+
+// close ends an attempt whose handler has run. If PostgreSQL is away, the reply is empty.
+func (a *attempt) close(end ending) reply {
+	a.hasRun = true
+	end.Marked = true
+	if end.Status >= 500 && !end.Temporary {
+		a.reportUnknownOutcome(end.Status)
+	}
+	return a.closeOrLeave(end)
+}
+
+// closeOrLeave leaves the close to the background if it fails, which is safe to repeat.
+func (a *attempt) closeOrLeave(end ending) (closed reply) {
+	try := func(ctx context.Context) (err error) {
+		closed, err = a.tryToClose(ctx, end)
+		return err
+	}
+	if withRetries(timeToClose, try) == nil {
+		return closed
+	}
+	a.background.add(job{
+		try: func(ctx context.Context) error {
+			_, err := a.tryToClose(ctx, end)
+			return err
+		},
+		giveUp: func(err error) {
+			a.giveUp(err)
+			a.reportUnknownOutcome(end.Status)
+		},
+	})
+	return reply{}
+}
+
+func (a *attempt) tryToClose(ctx context.Context, end ending) (reply, error) {
+	closed, err := a.store.close(ctx, a.claim, end)
+	if err != nil && !helpsLater(err) && end.Headers != nil {
+		// The response may be the cause, and retries can still learn its status.
+		a.report.failedLater(fmt.Errorf("the response was not stored: %w", err))
+		end = ending{Status: end.Status, Temporary: end.Temporary, Marked: true, Incomplete: true}
+		closed, err = a.store.close(ctx, a.claim, end)
+	}
+	if err != nil || !a.hasRun {
+		return closed, err
+	}
+
+	switch {
+	case closed.next == "stored":
+		a.report.event(Stored, end.Status, "")
+	case closed.problemCode() == outcomeUnknown: // a crash of PostgreSQL has lost the mark
+		a.reportUnknownOutcome(closed.status)
+	default:
+		a.report.event(NotStored, end.Status, "")
+	}
+	return closed, nil
+}
+
+func (a *attempt) giveUp(err error) {
+	a.report.failedLater(fmt.Errorf("the key was not closed: %w", err))
+}
+
+func (a *attempt) reportUnknownOutcome(status int) {
+	if !a.hasReported {
+		a.hasReported = true
+		a.report.unknownOutcome(status, a.claim, a.opening.User)
+	}
+}
+
+func randomUUID() string {
+	var id [16]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		panic(err)
+	}
+	id[6] = id[6]&0x0f | 0x40 // version 4
+	id[8] = id[8]&0x3f | 0x80 // the variant of RFC 9562
+	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+}

@@ -1,0 +1,100 @@
+// The events for an application's metrics and alerts. They mean the same in all of our libraries.
+
+package idempotency
+
+import (
+	"fmt"
+	"net/http"
+)
+
+// EventKind says what has happened to a request with a key.
+type EventKind string
+
+// The kinds of events. Alert on Failed.
+const (
+	Started   EventKind = "started"    // the key is claimed, and the handler runs
+	Stored    EventKind = "stored"     // retries will get the handler's response
+	NotStored EventKind = "not_stored" // retries will run, or be refused
+	Replayed  EventKind = "replayed"   // the client got a stored response
+	Refused   EventKind = "refused"    // the client got a 4xx because of its key
+	Failed    EventKind = "failed"     // the package has failed, or an outcome is unknown
+)
+
+// An Event is the argument of [Options.OnEvent].
+type Event struct {
+	Kind EventKind
+
+	// Action is the method and the path, such as "POST /orders".
+	Action string
+
+	// Status is that of the response. It is 0 for Started, and for an error after the response.
+	Status int
+
+	// Detail is the problem's code for Refused, such as "request_in_progress". For Failed, it is
+	// "outcome_unknown" if a person has to settle the key, and otherwise the reason.
+	Detail string
+}
+
+const outcomeUnknown = "outcome_unknown"
+
+// A reporter makes the events and the log lines of one request.
+type reporter struct {
+	onEvent func(Event)
+	action  string
+}
+
+func (once *AtMostOnce) reporterFor(r *http.Request) reporter {
+	return reporter{onEvent: once.options.OnEvent, action: actionOf(r)}
+}
+
+func actionOf(r *http.Request) string {
+	return r.Method + " " + r.URL.EscapedPath()
+}
+
+// event survives a panic of the callback, which would leave a key open or end the process.
+func (r reporter) event(kind EventKind, status int, detail string) {
+	if r.onEvent == nil {
+		return
+	}
+	defer func() {
+		if cause := recover(); cause != nil {
+			logLine(r.action, fmt.Sprint("OnEvent has panicked: ", cause))
+		}
+	}()
+	r.onEvent(Event{Kind: kind, Action: r.action, Status: status, Detail: detail})
+}
+
+// refusal reports a replay or a problem with the key, and returns it.
+func (r reporter) refusal(sent reply) reply {
+	if sent.isReplay() {
+		r.event(Replayed, sent.status, "")
+	} else {
+		r.event(Refused, sent.status, sent.problemCode())
+	}
+	return sent
+}
+
+// failure reports an error before the handler, and returns the response for it.
+func (r reporter) failure(err error) reply {
+	sent := problem(500, "internal_error", "The request could not be processed.")
+	if helpsLater(err) {
+		sent = problem(503, "service_unavailable", "The server is busy. Retry later.")
+		sent.headers["Retry-After"] = "1"
+	}
+	logLine(r.action, err.Error())
+	r.event(Failed, sent.status, err.Error())
+	return sent
+}
+
+// failedLater reports an error that does not change the response.
+func (r reporter) failedLater(err error) {
+	logLine(r.action, err.Error())
+	r.event(Failed, 0, err.Error())
+}
+
+func (r reporter) unknownOutcome(status int, c *claim, user string) {
+	logLine(r.action, fmt.Sprintf("the request failed after it may have written, so it has an "+
+		"unknown outcome. Retries are refused until you release or resolve it: "+
+		"principal_id %s, key %s, user %.200q", c.PrincipalID, c.Key, user))
+	r.event(Failed, status, outcomeUnknown)
+}

@@ -1,0 +1,231 @@
+// The path of a request with a key: claim the key, let the handler run, close the key, and respond.
+
+package idempotency
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"sync"
+	"unicode/utf8"
+)
+
+// An exchange is one request with a key. It begins outside of the framework, where it can see the
+// whole response, and changes nothing until a middleware knows the user and calls claim.
+type exchange struct {
+	once        *AtMostOnce
+	original    *http.Request
+	request     *http.Request // as the exchange has passed it on
+	response    *heldResponse
+	hangUp      *hangUp
+	isOutermost bool // whether nobody can respond after the exchange
+
+	// Behind http.TimeoutHandler, claim runs in a goroutine that can outlive the request.
+	lock     sync.Mutex
+	wasAsked bool
+	hasEnded bool
+	verdict  *verdict
+}
+
+// A verdict is the result of a claim. It has either an attempt that may run, or a reply to send.
+type verdict struct {
+	attempt *attempt
+	reply   reply
+	request *http.Request
+	rules   Rules
+	body    *requestBody
+}
+
+type exchangeKey struct{}
+
+func newExchange(
+	once *AtMostOnce, w http.ResponseWriter, r *http.Request, isOutermost bool,
+) *exchange {
+	hangUp := newHangUp(r.Context())
+	e := &exchange{
+		once:        once,
+		original:    r,
+		response:    newHeldResponse(w, hangUp),
+		hangUp:      hangUp,
+		isOutermost: isOutermost,
+	}
+	e.request = r.WithContext(context.WithValue(hangUp.ctx, exchangeKey{}, e))
+	return e
+}
+
+func exchangeOf(r *http.Request) *exchange {
+	e, _ := r.Context().Value(exchangeKey{}).(*exchange)
+	return e
+}
+
+// serve does not recover, so a panic closes the key and then goes on with its stack.
+func (e *exchange) serve(handler http.Handler) {
+	hasReturned := false
+	defer func() { e.end(hasReturned) }()
+	handler.ServeHTTP(e.response, e.request)
+	hasReturned = true
+}
+
+// claim reports whether the handler may run.
+func (e *exchange) claim(w http.ResponseWriter, r *http.Request, user string, rules Rules) bool {
+	e.lock.Lock()
+	earlier := e.verdict
+	e.wasAsked = true
+	e.lock.Unlock()
+	if earlier != nil {
+		return earlier.attempt != nil
+	}
+	if rules.Exclude {
+		return true
+	}
+	if user == "" {
+		e.once.logMissingUser(r)
+		return true
+	}
+
+	e.hangUp.hide()
+	v := &verdict{request: r, rules: rules, body: &requestBody{}}
+	v.attempt, v.reply = e.open(r, user, v.body)
+	if !e.accept(v) {
+		v.body.close()
+		if v.attempt != nil {
+			v.attempt.free()
+		}
+		return false
+	}
+	if v.attempt == nil {
+		w.WriteHeader(v.reply.status) // only for the framework's log, since the response drops it
+		return false
+	}
+	r.Body = v.body.reader()
+	v.attempt.report.event(Started, 0, "")
+	return true
+}
+
+// open returns the attempt that holds the key, or else the reply for the client.
+func (e *exchange) open(r *http.Request, user string, body *requestBody) (*attempt, reply) {
+	report := e.once.reporterFor(r)
+	if !utf8.ValidString(user) { // JSON would give different users the same id
+		return nil, report.failure(errors.New("the id of the user is not UTF-8"))
+	}
+	fingerprint, err := fingerprintOf(r, body, e.once.options.BodyLimit, &e.once.store)
+	if refusal := (*bodyError)(nil); errors.As(err, &refusal) {
+		return nil, report.refusal(refusal.reply)
+	} else if err != nil {
+		return nil, report.failure(err)
+	}
+
+	attempt := newAttempt(e.once, r, user, fingerprint)
+	opened, err := attempt.open(e.hangUp.client)
+	if err != nil {
+		return nil, report.failure(err)
+	}
+	if opened.next != "run" {
+		return nil, report.refusal(opened)
+	}
+	if err := r.Context().Err(); err != nil { // the handler would fail, and use the key up
+		attempt.free()
+		return nil, report.failure(temporaryError{err})
+	}
+	return attempt, reply{}
+}
+
+// accept hands the verdict to end. It returns false if the request has ended meanwhile.
+func (e *exchange) accept(v *verdict) bool {
+	e.lock.Lock()
+	defer e.lock.Unlock()
+	if e.hasEnded {
+		return false
+	}
+	e.verdict = v
+	if v.attempt != nil {
+		e.response.hold()
+	} else {
+		e.response.discard()
+	}
+	return true
+}
+
+func (e *exchange) end(hasReturned bool) {
+	e.lock.Lock()
+	e.hasEnded = true
+	v, wasAsked := e.verdict, e.wasAsked
+	e.lock.Unlock()
+	defer e.hangUp.end()
+	defer e.removeUploads(e.request)
+
+	if v == nil {
+		hasSucceeded := hasReturned && e.response.recorded().status < 400
+		if !wasAsked && hasSucceeded && !e.once.rulesOf(e.request).Exclude {
+			e.once.logMissingUser(e.request)
+		}
+		return
+	}
+	defer v.body.close()
+	defer e.removeUploads(v.request)
+	if v.attempt == nil {
+		e.response.replace(v.reply)
+	} else {
+		e.close(v, hasReturned)
+	}
+}
+
+// close stores the handler's response, and then sends it.
+func (e *exchange) close(v *verdict, hasReturned bool) {
+	if hasReturned && e.isOutermost {
+		e.response.defaultTo(http.StatusOK)
+	}
+	recorded := e.response.recorded()
+	ending := endingOf(recorded, v.rules, hasReturned)
+	isSilent := hasReturned && recorded.status == 0
+	if isSilent {
+		logLine(actionOf(v.request), "the handler wrote no response, so retries get "+
+			"outcome_unknown. Call WriteHeader, or put WrapServer around your framework")
+	}
+
+	closed := v.attempt.close(ending)
+	if closed.next == "stored" && !ending.Secret {
+		e.once.logDroppedCookie(v.request, recorded)
+	}
+	if closed.next == "watch" && isSilent { // the mark is lost, so there must be no 200
+		closed = problem(409, outcomeUnknown, "Check whether the request took effect.")
+	}
+	if closed.problemCode() != "" && e.response.takeBack() {
+		e.response.replace(v.attempt.report.refusal(closed))
+		return
+	}
+	e.response.release(closed)
+}
+
+// endingOf turns what the handler has done into the facts for idempotency_close.
+func endingOf(response recording, rules Rules, hasReturned bool) ending {
+	if !hasReturned {
+		return ending{Status: 500, Temporary: slices.Contains(rules.TemporaryStatuses, 500)}
+	}
+	if response.status == 0 { // this may become a 200, so it must never free the key
+		return ending{Status: 500}
+	}
+	end := ending{Status: response.status}
+	end.Temporary = end.Status >= 400 && slices.Contains(rules.TemporaryStatuses, end.Status)
+	switch {
+	case response.isIncomplete:
+		end.Incomplete = true
+	case rules.OneTimeSecret:
+		end.Secret = true
+		if response.headers.Get("Location") != "" {
+			end.Headers = http.Header{"Location": {""}}
+		}
+	default:
+		end.Headers, end.body = headersToStore(response), response.body
+	}
+	return end
+}
+
+// removeUploads removes the files of ParseMultipartForm. net/http does that only for its own
+// request, and the handler has parsed a copy.
+func (e *exchange) removeUploads(r *http.Request) {
+	if r.MultipartForm != nil && r.MultipartForm != e.original.MultipartForm {
+		_ = r.MultipartForm.RemoveAll()
+	}
+}

@@ -1,0 +1,3 @@
+module pg-idempotency/idempotency
+
+go 1.21

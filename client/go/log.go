@@ -1,0 +1,72 @@
+// The log, and the warnings that it gets once per route.
+
+package idempotency
+
+import (
+	"fmt"
+	"log"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+func logLine(action, text string) {
+	log.Printf("idempotency: %s: %s", action, text)
+}
+
+func (once *AtMostOnce) logMissingUser(r *http.Request) {
+	if once.routesWithoutUser.add(r) {
+		logLine(actionOf(r), "the request has a key but no user, so it is not protected. "+
+			"Pass a user to the middleware, or give the route the rule Exclude")
+	}
+}
+
+// logDroppedCookie ignores the cookies of earlier middleware, which sets them for a replay too.
+func (once *AtMostOnce) logDroppedCookie(r *http.Request, response recording) {
+	for _, cookie := range response.headers.Values("Set-Cookie") {
+		if slices.Contains(response.earlierHeaders.Values("Set-Cookie"), cookie) {
+			continue
+		}
+		if once.routesWithCookie.add(r) {
+			logLine(actionOf(r), fmt.Sprintf(
+				"the handler set a cookie, and a replay lacks the cookie %.200q", nameOf(cookie)))
+		}
+		return
+	}
+}
+
+// nameOf never returns a value, which is all that a cookie without a name has.
+func nameOf(cookie string) string {
+	pair, _, _ := strings.Cut(cookie, ";")
+	if name, _, hasName := strings.Cut(pair, "="); hasName {
+		return name
+	}
+	return ""
+}
+
+const mostRoutes = 1000 // a client can invent paths
+
+var idInPath = regexp.MustCompile(`/(\d[^/]*|[\da-fA-F-]{16,})`)
+
+// A routeSet has the routes that a warning has named.
+type routeSet struct {
+	lock   sync.Mutex
+	routes map[string]bool
+}
+
+// add reports whether the request's route is new.
+func (s *routeSet) add(r *http.Request) bool {
+	route := fmt.Sprintf("%.200s", idInPath.ReplaceAllString(actionOf(r), "/:id"))
+	s.lock.Lock()
+	defer s.lock.Unlock()
+	if s.routes[route] || len(s.routes) >= mostRoutes {
+		return false
+	}
+	if s.routes == nil {
+		s.routes = map[string]bool{}
+	}
+	s.routes[route] = true
+	return true
+}

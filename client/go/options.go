@@ -1,0 +1,40 @@
+// What an application can set.
+
+package idempotency
+
+import "net/http"
+
+// DefaultBodyLimit is the value of [Options.BodyLimit] unless you set it: 2 GB.
+const DefaultBodyLimit int64 = 2 << 30
+
+// Options configure an [AtMostOnce]. Their functions are called from several goroutines at once.
+type Options struct {
+	// Principal returns the id of the authenticated user, so that two users who choose the same
+	// key never get each other's response. With an empty id, the request is not protected.
+	// [AtMostOnce.Wrap] needs this option, while [AtMostOnce.Claim] gets the id as an argument.
+	Principal func(*http.Request) string
+
+	// Routes returns the rules for a request with a key. Without it, no request has any.
+	Routes func(*http.Request) Rules
+
+	// BodyLimit is the size in bytes above which a request with a key gets a 413. A body above
+	// 1 MiB waits in a temporary file. The default is [DefaultBodyLimit].
+	BodyLimit int64
+
+	// OnEvent gets each event, for your metrics and alerts. It can be called after the response.
+	// Failures also go to the standard logger, because a person has to act.
+	OnEvent func(Event)
+}
+
+// Rules say how the requests of one route differ from the others.
+type Rules struct {
+	// Exclude makes the package ignore the request. Use it for webhooks and logins.
+	Exclude bool
+
+	// OneTimeSecret keeps the response out of the database. A retry gets a 409.
+	OneTimeSecret bool
+
+	// TemporaryStatuses are statuses from 400 to 599 that free the key, as 401, 428 and 429 always
+	// do. The retry then runs, and repeats whatever the handler has written. 500 includes panics.
+	TemporaryStatuses []int
+}

@@ -1,0 +1,220 @@
+// The SQL calls. Each one is a single statement, which commits by itself.
+
+package idempotency
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// opening is the argument request of idempotency_open.
+type opening struct {
+	User        string `json:"user"`
+	Key         string `json:"key"`
+	KeyFormat   string `json:"key_format"`
+	Action      string `json:"action"`
+	Fingerprint string `json:"fingerprint"`
+	Attempt     string `json:"attempt"`
+	MarkFirst   bool   `json:"mark_first,omitempty"`
+}
+
+// ending has the arguments response and body of idempotency_close.
+type ending struct {
+	Status     int         `json:"status"`
+	Headers    http.Header `json:"headers,omitempty"`
+	Secret     bool        `json:"secret,omitempty"`
+	Temporary  bool        `json:"temporary,omitempty"`
+	Incomplete bool        `json:"incomplete,omitempty"`
+	Marked     bool        `json:"marked,omitempty"`
+	body       []byte
+}
+
+// claim is what idempotency_open returns for idempotency_close, with the members that we read.
+type claim struct {
+	PrincipalID string `json:"principal_id"`
+	Key         string `json:"key"`
+	Attempt     string `json:"attempt"`
+	Fingerprint string `json:"fingerprint"` // a database before 1.7 has none
+	text        string
+	isMarked    bool
+}
+
+// installation is what a store asks PostgreSQL only once.
+type installation struct {
+	schema, role string // both are quoted
+	waitLimit    time.Duration
+}
+
+type store struct {
+	pool             *sql.DB
+	installation     atomic.Pointer[installation]
+	refusesMarkFirst atomic.Bool // the database is older than 1.7
+}
+
+const (
+	findSchema = `
+		SELECT pronamespace::regnamespace::text, is_usable, quote_ident(current_user)
+		FROM pg_catalog.pg_proc, pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable
+		WHERE proname = 'idempotency_open'
+		ORDER BY is_usable DESC, pg_catalog.pg_function_is_visible(oid) DESC,
+			pronamespace::regnamespace::text = 'idempotency' DESC
+		LIMIT 1`
+	readWaitLimit = `
+		SELECT (1000 * extract(epoch FROM coalesce(
+			nullif(current_setting('lock_timeout')::interval, '0'),
+			@schema@.idempotency_setting('wait_timeout')::interval)))::bigint`
+	selectReply = `
+		SELECT next, coalesce(status, 0), coalesce(headers, '{}'), body, claim
+		FROM @schema@.`
+)
+
+// fingerprint is the only statement with the body of a request. It never waits, so the body stays
+// out of the log of slow statements.
+func (s *store) fingerprint(
+	ctx context.Context, method, path string, body []byte,
+) (hash []byte, err error) {
+	const statement = "SELECT @schema@.idempotency_fingerprint($1, $2, $3::bytea)"
+	_, err = s.call(ctx, statement, []any{method, path, body}, &hash)
+	return hash, err
+}
+
+// open claims the key, and also marks it if the database can do both at once.
+func (s *store) open(ctx context.Context, request opening) (reply, error) {
+	const function = "idempotency_open($1)"
+	request.MarkFirst = !s.refusesMarkFirst.Load()
+	opened, err := s.callForReply(ctx, function, asJSON(request))
+	if request.MarkFirst && hasState(err, "22023") {
+		request.MarkFirst = false
+		opened, err = s.callForReply(ctx, function, asJSON(request))
+		if err == nil {
+			s.refusesMarkFirst.Store(true)
+		}
+	}
+	if opened.claim != nil {
+		opened.claim.isMarked = request.MarkFirst
+	}
+	return opened, err
+}
+
+func (s *store) mark(ctx context.Context, c *claim) error {
+	const statement = "SELECT @schema@.idempotency_mark($1::uuid, $2::uuid, $3::uuid, true)"
+	_, err := s.call(ctx, statement, []any{c.PrincipalID, c.Key, c.Attempt}, new(bool))
+	if hasState(err, "IK008") { // the claim is gone, but the client's retry can get a new one
+		return temporaryError{err}
+	}
+	return err
+}
+
+func (s *store) close(ctx context.Context, c *claim, end ending) (reply, error) {
+	const function = "idempotency_close($1, $2, $3)"
+	end.Marked = end.Marked && c.Fingerprint != ""
+	closed, err := s.callForReply(ctx, function, c.text, asJSON(end), end.body)
+	if end.Marked && hasState(err, "22023") { // during an update, a session can still have 1.6
+		end.Marked = false
+		return s.callForReply(ctx, function, c.text, asJSON(end), end.body)
+	}
+	return closed, err
+}
+
+func (s *store) callForReply(
+	ctx context.Context, function string, arguments ...any,
+) (reply, error) {
+	var row reply
+	var headers, claimed []byte
+	found, err := s.call(ctx, selectReply+function, arguments,
+		&row.next, &row.status, &headers, &row.body, &claimed)
+	if err != nil {
+		return reply{}, err
+	}
+	row.waitLimit = found.waitLimit
+	if claimed != nil {
+		row.claim = &claim{text: string(claimed)}
+		err = json.Unmarshal(claimed, row.claim)
+	}
+	return row, errors.Join(err, json.Unmarshal(headers, &row.headers))
+}
+
+// call runs a statement in which @schema@ stands for the schema of our functions.
+func (s *store) call(
+	ctx context.Context, statement string, arguments []any, columns ...any,
+) (*installation, error) {
+	found := s.installation.Load()
+	if found == nil {
+		var err error
+		if found, err = s.findInstallation(ctx); err != nil {
+			return nil, err
+		}
+		s.installation.Store(found)
+	}
+	err := s.query(ctx, found.qualify(statement), arguments, columns...)
+	if haveMoved(err) {
+		s.installation.Store(nil)
+	}
+	return found, found.explain(err)
+}
+
+func (s *store) findInstallation(ctx context.Context) (*installation, error) {
+	var found installation
+	var isUsable bool
+	err := s.query(ctx, findSchema, nil, &found.schema, &isUsable, &found.role)
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil, errors.New("the database lacks the functions of pg_idempotency. " +
+			"Install or update them: migrations/migrate portable DATABASE --schema idempotency")
+	} else if err != nil {
+		return nil, err
+	} else if !isUsable {
+		return nil, found.missingGrant(fmt.Errorf("it may not use the schema %s", found.schema))
+	}
+
+	var milliseconds int64
+	err = s.query(ctx, found.qualify(readWaitLimit), nil, &milliseconds)
+	found.waitLimit = time.Duration(milliseconds) * time.Millisecond
+	return &found, found.explain(err)
+}
+
+// query takes the connection itself. The pool's own QueryRow can repeat a statement in silence,
+// and does not tell a lost reply from a server that it has never reached.
+func (s *store) query(
+	ctx context.Context, statement string, arguments []any, columns ...any,
+) error {
+	connection, err := s.pool.Conn(ctx)
+	if err != nil {
+		return &databaseError{cause: err}
+	}
+	defer connection.Close()
+	err = connection.QueryRowContext(ctx, statement, arguments...).Scan(columns...)
+	if err != nil {
+		return &databaseError{cause: err, wasSent: true}
+	}
+	return nil
+}
+
+func (i *installation) qualify(statement string) string {
+	return strings.ReplaceAll(statement, "@schema@", i.schema)
+}
+
+func (i *installation) explain(err error) error {
+	if hasState(err, "42501") {
+		return i.missingGrant(err)
+	}
+	return err
+}
+
+func (i *installation) missingGrant(cause error) error {
+	return fmt.Errorf("the role %s may not use pg_idempotency (%w). Run as an administrator: "+
+		"GRANT idempotency_app TO %[1]s; If that role was created after the installation, "+
+		"install again, which grants its privileges", i.role, cause)
+}
+
+// asJSON returns a string, because the drivers would send bytes as bytea.
+func asJSON(facts any) string {
+	text, _ := json.Marshal(facts) // strings, numbers and booleans cannot fail
+	return string(text)
+}

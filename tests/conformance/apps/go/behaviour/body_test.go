@@ -1,0 +1,96 @@
+// Large bodies, and their temporary files.
+
+package behaviour
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"pg-idempotency/idempotency"
+)
+
+func upload(boundary, content string) (body, contentType string) {
+	const head = "\r\nContent-Disposition: form-data; name=\"file\"; filename=\"a\"\r\n\r\n"
+	body = "--" + boundary + head + content + "\r\n--" + boundary + "--\r\n"
+	return body, "multipart/form-data; boundary=" + boundary
+}
+
+// watchTemporaryFiles makes the test fail if it leaves a file behind, with a name or open.
+func watchTemporaryFiles(t *testing.T) {
+	folder := t.TempDir()
+	t.Setenv("TMPDIR", folder)
+	t.Cleanup(func() {
+		expect(t, "temporary files", len(must(os.ReadDir(folder))), 0)
+		for _, link := range must(filepath.Glob("/proc/self/fd/*")) {
+			if target, _ := os.Readlink(link); strings.HasPrefix(target, folder) {
+				t.Errorf("%s is still open", target)
+			}
+		}
+	})
+}
+
+func TestUploadOf50MegabytesIsReplayedWithANewBoundary(t *testing.T) {
+	watchTemporaryFiles(t)
+	s := newShop(t, idempotency.Options{})
+	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
+		file, _, _ := r.FormFile("file") // above 32 MB, net/http makes a file too
+		defer file.Close()
+		hash := sha256.New()
+		io.Copy(hash, file)
+		fmt.Fprintf(w, "%x", hash.Sum(nil))
+	})
+	send := func(boundary, content string) response {
+		body, contentType := upload(boundary, content)
+		return s.post("/", s.key, body, "Content-Type", contentType)
+	}
+	content := strings.Repeat("0123456789", 5<<20)
+	expect(t, "hash", send("one", content).body, fmt.Sprintf("%x", sha256.Sum256([]byte(content))))
+	expect(t, "replay", send("another", content).isReplay, true)
+	s.expectProblem(send("one", content+"!"), 422, "idempotency_key_reuse")
+}
+
+func TestLargeBodyStaysOutOfMemory(t *testing.T) {
+	s := newShop(t, idempotency.Options{}).serveWrapped(created)
+	body := strings.Repeat("a", 32<<20)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	expect(t, "status", s.post("/", s.key, body).status, 201)
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 16<<20 {
+		t.Errorf("%d bytes were allocated", allocated)
+	}
+}
+
+func TestTemporaryFileGoesAfterAPanic(t *testing.T) {
+	watchTemporaryFiles(t)
+	s := newShop(t, idempotency.Options{})
+	s.serveWrapped(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	_, err := http.DefaultClient.Do(s.request("/", s.key, strings.Repeat("a", 2<<20)))
+	<-s.ended
+	expect(t, "the connection was cut", err != nil, true)
+}
+
+func TestBodyOfUnknownLengthGets413AtTheLimit(t *testing.T) {
+	watchTemporaryFiles(t)
+	s := newShop(t, idempotency.Options{BodyLimit: 2 << 20}).serveWrapped(created)
+	r := s.request("/", s.key, strings.Repeat("a", 2<<20+1))
+	r.ContentLength = -1
+	refusal := must(http.DefaultClient.Do(r))
+	refusal.Body.Close()
+	<-s.ended
+	expect(t, "events", s.events.with(""), []string{"refused POST / 413 content_too_large"})
+	expect(t, "status at the limit", s.post("/", s.key, strings.Repeat("a", 2<<20)).status, 201)
+}
+
+func TestMissingTemporaryFolderIsNotTheClientsFault(t *testing.T) {
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
+	s := newShop(t, idempotency.Options{}).serveWrapped(created)
+	s.expectProblem(s.post("/", s.key, strings.Repeat("a", 1<<20+1)), 500, "internal_error")
+}

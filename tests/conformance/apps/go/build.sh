@@ -1,0 +1,8 @@
+#!/usr/bin/env bash
+# Builds the conformance service of client/go as FOLDER/service. Called by services.sh.
+#
+#   build.sh FOLDER
+set -euo pipefail
+folder=$(realpath -m "$1")
+cd "$(dirname "$0")"
+go build -race -o "$folder/service" .
