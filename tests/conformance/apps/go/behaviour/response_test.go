@@ -92,6 +92,17 @@ func TestResponseThatIsNotStoredIsAsWithoutAKey(t *testing.T) {
 	}
 }
 
+func TestResponseThatPostgreSQLRefusesStillClosesItsKey(t *testing.T) {
+	s := newShop(t, idempotency.Options{})
+	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
+		w.Header()["Not\x00JSONB"] = []string{"1"} // net/http drops this header
+		created(w, r)
+	})
+	s.expectAsWithoutAKey("/", "")
+	s.expectProblem(s.post("/", s.key, ""), 409, "response_not_kept")
+	expect(t, "lines", len(s.log.with("the response was not stored")), 1)
+}
+
 func TestFlushReachesTheClientAndThenAHangUpReachesTheHandler(t *testing.T) {
 	s := newShop(t, idempotency.Options{})
 	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
