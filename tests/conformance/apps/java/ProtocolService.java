@@ -1,4 +1,5 @@
-// The service of tests/conformance/protocol on Tomcat, behind AtMostOnceFilter.
+// The service of tests/conformance/protocol behind client/java.
+// Its arguments are tomcat or jetty, and a folder for temporary files.
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
@@ -9,14 +10,14 @@ import java.io.IOException;
 import java.sql.*;
 import java.util.*;
 import java.util.concurrent.*;
-import org.apache.catalina.LifecycleException;
-import org.apache.catalina.startup.Tomcat;
-import org.apache.tomcat.util.descriptor.web.ErrorPage;
+import java.util.function.Consumer;
 import org.json.*;
+import pgidempotency.AtMostOnceFilter;
+import pgidempotency.Options;
 
 @SuppressWarnings("serial")
 public class ProtocolService extends HttpServlet {
-  private static final String URL =
+  static final String URL =
       "jdbc:postgresql://%s:%s/%s?user=%s&prepareThreshold=0"
           .formatted(
               System.getenv("PGHOST"),
@@ -25,51 +26,59 @@ public class ProtocolService extends HttpServlet {
               System.getenv("PGUSER"));
   private final HikariDataSource pool = new HikariDataSource();
 
-  public static void main(String[] arguments) throws LifecycleException {
-    var tomcat = new Tomcat();
-    tomcat.setBaseDir(arguments[0]);
-    tomcat.setPort(0);
-    tomcat.getConnector().setProperty("address", "127.0.0.1");
-    var errorPage = new ErrorPage();
-    errorPage.setLocation("/servlet/error_page");
-    var application = tomcat.addContext("", null);
-    application.addErrorPage(errorPage);
-    application.addServletContainerInitializer((types, context) -> register(context), null);
-    tomcat.start();
-    System.out.println("listening on http://127.0.0.1:" + tomcat.getConnector().getLocalPort());
-    tomcat.getServer().await();
+  public static void main(String[] arguments) throws Exception {
+    Containers.serve(arguments, context -> register(context, ProtocolService::protect));
   }
 
-  static void register(ServletContext context) {
-    var service = new ProtocolService();
-    var authentication = context.addFilter("authentication", service::authenticate);
-    authentication.setAsyncSupported(true);
-    authentication.addMappingForUrlPatterns(null, true, "/*");
-
+  /** One filter is that of the README. The other has the routes of the conformance program. */
+  private static void protect(ServletContext context) {
     var keys = new HikariDataSource();
     keys.setJdbcUrl(URL);
     keys.setMaximumPoolSize(2);
     keys.setConnectionTimeout(2000);
-    var filter =
-        new AtMostOnceFilter(
-            keys,
-            HttpServletRequest::getRemoteUser,
-            request -> request.getRequestURI().endsWith("secret"));
-    var registration = context.addFilter("idempotency", filter);
-    registration.setAsyncSupported(true); // for requests without a key
+    var options = new Options().exclude(request -> request.getRequestURI().startsWith("/hooks/"));
+    configure(options, false);
+    var registration = context.addFilter("idempotency", new AtMostOnceFilter(keys, options));
+    registration.setAsyncSupported(true);
     registration.addMappingForUrlPatterns(null, true, "/*");
 
+    var ownOptions = new Options().bodyLimit(1 << 20);
+    configure(ownOptions, true);
+    var own = context.addFilter("own", new AtMostOnceFilter(keys, ownOptions));
+    own.setAsyncSupported(true);
     // The filter has to cope with both of these.
+    own.addMappingForUrlPatterns(EnumSet.allOf(DispatcherType.class), true, "/*");
     keys.setAutoCommit(false);
-    registration.addMappingForUrlPatterns(
-        EnumSet.complementOf(EnumSet.of(DispatcherType.REQUEST)), true, "/*");
+  }
+
+  private static void configure(Options options, boolean isForOwn) {
+    options
+        .principal(HttpServletRequest::getRemoteUser)
+        .exclude(request -> request.getRequestURI().startsWith("/own") != isForOwn)
+        .oneTimeSecret(request -> request.getRequestURI().endsWith("secret"))
+        .temporaryStatuses(request -> request.getRequestURI().equals("/own"), 410, 423, 503)
+        .temporaryStatuses(request -> request.getRequestURI().equals("/any/own"), 500)
+        .onEvent(
+            event ->
+                System.err.println(
+                    "conformance event: %s %s %s"
+                        .formatted(event.kind(), event.status(), event.detail())));
+  }
+
+  static void register(ServletContext context, Consumer<ServletContext> protect) {
+    var service = new ProtocolService();
+    var authentication = context.addFilter("authentication", service::authenticate);
+    authentication.setAsyncSupported(true);
+    authentication.addMappingForUrlPatterns(null, true, "/*");
+    protect.accept(context);
 
     service.pool.setJdbcUrl(URL);
     service.pool.setMaximumPoolSize(4);
     var servlet = context.addServlet("service", service);
-    servlet.setMultipartConfig(new MultipartConfigElement(""));
+    servlet.setMultipartConfig(new MultipartConfigElement("", 60 << 20, -1, 0));
     servlet.setAsyncSupported(true);
     servlet.addMapping("/*");
+    context.addServlet("unparsed", new ServletFeatures.Unparsed()).addMapping("/unparsed");
 
     var spring = context.addServlet("spring", SpringRoutes.servlet(service.pool));
     spring.setAsyncSupported(true);
@@ -85,7 +94,9 @@ public class ProtocolService extends HttpServlet {
       case "stream" -> request.getInputStream().readAllBytes();
       default -> {}
     }
-    ((HttpServletResponse) out).setHeader("Token", request.getHeader("Token"));
+    if (request.getHeader("Token") != null) {
+      ((HttpServletResponse) out).setHeader("Token", request.getHeader("Token"));
+    }
     var authenticated =
         new HttpServletRequestWrapper(request) {
           @Override

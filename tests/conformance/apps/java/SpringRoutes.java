@@ -47,6 +47,12 @@ class SpringRoutes {
     order();
   }
 
+  @PostMapping("/form")
+  String form(@RequestBody String form) {
+    order();
+    return form;
+  }
+
   @PostMapping("/refused")
   void refused() {
     throw new ResponseStatusException(HttpStatus.BAD_REQUEST, order());

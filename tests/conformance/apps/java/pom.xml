@@ -6,6 +6,7 @@
   <version>0</version>
   <properties>
     <tomcat.version>11.0.29</tomcat.version>
+    <jetty.version>12.1.15</jetty.version>
     <spring.version>7.1.0</spring.version>
   </properties>
   <dependencies>
@@ -13,6 +14,11 @@
       <groupId>org.apache.tomcat.embed</groupId>
       <artifactId>tomcat-embed-core</artifactId>
       <version>${tomcat.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.eclipse.jetty.ee11</groupId>
+      <artifactId>jetty-ee11-servlet</artifactId>
+      <version>${jetty.version}</version>
     </dependency>
     <dependency>
       <groupId>org.postgresql</groupId>
@@ -44,6 +50,7 @@
       <artifactId>spring-webmvc</artifactId>
       <version>${spring.version}</version>
     </dependency>
+    <!-- The filter of 1.6 needs this. -->
     <dependency>
       <groupId>org.springframework</groupId>
       <artifactId>spring-jdbc</artifactId>

@@ -4,6 +4,7 @@ import http.client
 import pytest
 from client import Response
 from middleware_test import trial
+from rules.requests import FORM
 from script import ORDER
 from trial import Trial, expect_fresh, expect_problem, expect_replay
 
@@ -65,3 +66,15 @@ def test_controller_that_writes_nothing_keeps_its_status(t: Trial, route: str, s
     expect_fresh(first, status)
     expect_replay(t.post(ORDER, f"/spring/{route}"), first)
     t.expect_effects("order")
+
+
+@pytest.mark.parametrize("query", ["", "?page=1"])
+def test_request_body_of_a_form_is_as_without_a_key(t: Trial, query: str) -> None:
+    plain, first, replay = (
+        t.post(ORDER, f"/spring/form{query}", key=key, content_type=FORM, body=b"b=x%20y&a=1")
+        for key in ("", t.key, t.key)
+    )
+    assert (plain.status, plain.body[:3]) == (200, b"b=x")
+    expect_replay(replay, first)
+    assert what_arrives(plain) == what_arrives(first) == what_arrives(replay)
+    t.expect_effects("order", "order")

@@ -1,0 +1,195 @@
+package pgidempotency;
+
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.locks.LockSupport;
+import pgidempotency.Event.Kind;
+import pgidempotency.Store.Failure;
+
+/** One request's hold on its key, from the claim to the close, through failures of PostgreSQL. */
+final class Attempt {
+  private static final int TRIES = 4;
+  private static final Duration PAUSE_WHILE_WAITING = Duration.ofMillis(100);
+
+  private final Store store;
+  private final Background background;
+  private final Events events;
+  private final Map<String, Object> request = new HashMap<>(); // for idempotency_open
+  private Reply.Claim claim;
+  private boolean isMarked;
+  private boolean mayHoldKey; // without a handler that will close it
+
+  Attempt(Store store, Background background, Events events) {
+    this.store = store;
+    this.background = background;
+    this.events = events;
+  }
+
+  /** Claims and marks the key, and says "run". Any other reply is the response to the request. */
+  Reply claim(String user, String key, String action, Fingerprint fingerprint) {
+    request.put("user", user);
+    request.put("key", key.replaceAll("\\P{ASCII}", "\ufffd"));
+    request.put("key_format", "text");
+    request.put("action", action);
+    // Each open has the same attempt, so it takes back a claim whose reply was lost.
+    request.put("attempt", UUID.randomUUID().toString());
+    try {
+      request.put("fingerprint", repeating(() -> fingerprint.inHexadecimal(store)));
+      Reply reply = openAndWait();
+      if (!reply.says("run")) {
+        mayHoldKey &= reply.isInProgress(); // our own lost transaction can be the other attempt
+        events.replayedOrRefused(reply);
+        return reply;
+      }
+      if (!isMarked) {
+        repeating(this::mark);
+      }
+      mayHoldKey = false;
+      events.report(Kind.STARTED, 0, "");
+      return reply;
+    } catch (Failure failure) {
+      Reply problem =
+          failure.isTemporary()
+              ? Reply.problem(503, "Service Unavailable", "The server is busy. Retry later.")
+              : Reply.problem(500, "Internal Error", "The request could not be processed.");
+      events.claimFailed(problem.status(), failure);
+      return problem;
+    } finally {
+      if (mayHoldKey) {
+        background.keepTrying(this::free, () -> {});
+      }
+    }
+  }
+
+  private Reply openAndWait() throws Failure {
+    long start = System.nanoTime();
+    Reply reply = repeating(this::open);
+    Duration limit = reply.says("wait") ? repeating(store::waitLimit) : Duration.ZERO;
+    while (reply.says("wait")
+        && System.nanoTime() - start < limit.toNanos()
+        && !store.isYoungerThan(reply.ageOfOtherAttempt())) {
+      LockSupport.parkNanos(PAUSE_WHILE_WAITING.toNanos());
+      reply = repeating(this::open);
+    }
+    return reply;
+  }
+
+  private Reply open() throws Failure {
+    try {
+      for (int tries = 0; tries < TRIES; tries++) {
+        Reply reply = openWithMarkIfPossible();
+        if (reply.says("run")) {
+          claim = reply.claim();
+          mayHoldKey = true;
+        }
+        if (!reply.says("commit_and_again")) { // which comes once, for a new user
+          return reply;
+        }
+      }
+      throw new Failure("idempotency_open keeps saying commit_and_again");
+    } catch (Failure failure) {
+      mayHoldKey |= failure.isLostReply();
+      throw failure;
+    }
+  }
+
+  private Reply openWithMarkIfPossible() throws Failure {
+    if (!store.refusesMarkFirst) {
+      try {
+        Reply reply = store.open(with(request, "mark_first"));
+        isMarked = reply.says("run");
+        return reply;
+      } catch (Failure failure) {
+        if (!failure.isRefusedArgument()) {
+          throw failure;
+        }
+      }
+    }
+    Reply reply = store.open(request);
+    store.refusesMarkFirst = true; // only now is it certain which member was refused
+    return reply;
+  }
+
+  private boolean mark() throws Failure {
+    store.mark(claim);
+    isMarked = true;
+    return isMarked;
+  }
+
+  /** Frees a key whose handler has not run, and returns whether that is done. */
+  private boolean free() throws Failure {
+    if (claim == null) {
+      Reply reply = open();
+      if (!reply.says("run")) {
+        return !reply.isInProgress();
+      }
+    }
+    store.close(claim, Map.of("status", 503, "temporary", true), null);
+    return true;
+  }
+
+  /** Ends the attempt. If PostgreSQL is away, the reply changes nothing, and this keeps trying. */
+  Reply close(Outcome outcome) {
+    if (outcome.status() >= 500 && !outcome.isTemporary()) {
+      events.unknownOutcome(outcome.status(), claim);
+    }
+    try {
+      return repeating(() -> closeOnce(outcome));
+    } catch (Failure failure) {
+      events.closeFailed(failure);
+      background.keepTrying(
+          () -> closeOnce(outcome) != null, () -> events.unknownOutcome(outcome.status(), claim));
+      return Reply.UNCHANGED;
+    }
+  }
+
+  private Reply closeOnce(Outcome outcome) throws Failure {
+    Reply reply = closeAsMarked(outcome);
+    if (!reply.says("watch") || reply.status() == 0) {
+      events.report(reply.says("stored") ? Kind.STORED : Kind.NOT_STORED, outcome.status(), "");
+      return reply;
+    }
+    // The key has lost its mark, so a crash of PostgreSQL may have lost the handler's writes too.
+    if (reply.code().equals(Reply.OUTCOME_UNKNOWN)) {
+      events.unknownOutcome(reply.status(), claim);
+    }
+    events.replayedOrRefused(reply);
+    return reply;
+  }
+
+  private Reply closeAsMarked(Outcome outcome) throws Failure {
+    // A session before 1.7 refuses "marked", and its claims have no fingerprint.
+    if (claim.json().contains("\"fingerprint\"")) {
+      try {
+        return store.close(claim, with(outcome.members(), "marked"), outcome.body());
+      } catch (Failure failure) {
+        if (!failure.isRefusedArgument()) {
+          throw failure;
+        }
+      }
+    }
+    return store.close(claim, outcome.members(), outcome.body());
+  }
+
+  private static Map<String, Object> with(Map<String, Object> members, String flag) {
+    var more = new HashMap<>(members);
+    more.put(flag, true);
+    return more;
+  }
+
+  private <T> T repeating(Store.Call<T> call) throws Failure {
+    for (int tries = 1; ; tries++) {
+      try {
+        return call.run();
+      } catch (Failure failure) {
+        if (tries == TRIES || !failure.isWorthRepeating()) {
+          throw failure;
+        }
+        events.report(failure.isLostReply() ? Kind.IN_DOUBT : Kind.RETRIED, 0, "");
+        LockSupport.parkNanos(Duration.ofMillis(15L << tries).toNanos());
+      }
+    }
+  }
+}

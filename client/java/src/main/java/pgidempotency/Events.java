@@ -1,0 +1,62 @@
+package pgidempotency;
+
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
+import pgidempotency.Event.Kind;
+
+/** Tells the application's callback and the log what happens to one request. */
+final class Events {
+  private final Consumer<Event> callback;
+  private final Log log;
+  private final String action;
+  private final String user;
+  private final AtomicBoolean hasUnknownOutcome = new AtomicBoolean();
+
+  Events(Consumer<Event> callback, Log log, String action, String user) {
+    this.callback = callback;
+    this.log = log;
+    this.action = action;
+    this.user = user;
+  }
+
+  void report(Kind kind, int status, String detail) {
+    try {
+      callback.accept(new Event(kind, action, status, detail));
+    } catch (RuntimeException error) {
+      log.failure(action, "the callback onEvent has failed", error);
+    }
+  }
+
+  /** Reports a response that comes in place of the handler's. */
+  void replayedOrRefused(Reply reply) {
+    if (reply.isReplay()) {
+      report(Kind.REPLAYED, reply.status(), "");
+    } else {
+      report(reply.status() < 500 ? Kind.REFUSED : Kind.FAILED, reply.status(), reply.code());
+    }
+  }
+
+  void claimFailed(int status, Store.Failure failure) {
+    log.failure(action, "the idempotency key could not be claimed", failure);
+    report(Kind.FAILED, status, failure.getMessage());
+  }
+
+  void closeFailed(Store.Failure failure) {
+    log.failure(action, "the idempotency key could not be closed yet", failure);
+  }
+
+  void unknownOutcome(int status, Reply.Claim claim) {
+    if (!hasUnknownOutcome.getAndSet(true)) {
+      log.unknownOutcome(action, claim, user);
+      report(Kind.FAILED, status, Reply.OUTCOME_UNKNOWN);
+    }
+  }
+
+  void droppedCookie(String cookie) {
+    log.droppedCookie(action, cookie);
+  }
+
+  void responseNotKept(String reason) {
+    log.responseNotKept(action, reason);
+  }
+}

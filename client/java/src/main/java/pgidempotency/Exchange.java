@@ -1,0 +1,228 @@
+package pgidempotency;
+
+import jakarta.servlet.AsyncContext;
+import jakarta.servlet.AsyncEvent;
+import jakarta.servlet.AsyncListener;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.RequestDispatcher;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletRequest;
+import jakarta.servlet.ServletResponse;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletRequestWrapper;
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
+
+/** Leads one request with a key: reads it, claims the key, runs the handler, closes, responds. */
+final class Exchange {
+  static final String KEY_HEADER = "Idempotency-Key";
+
+  private final Options options;
+  private final Events events;
+  private final Attempt attempt;
+  private final ReadRequest request;
+  private final HeldResponse response;
+  private final boolean isSecret;
+  private final Set<Integer> temporaryStatuses = new HashSet<>();
+  private final AtomicBoolean isClosed = new AtomicBoolean();
+  private volatile boolean isAsynchronous;
+
+  Exchange(
+      Options options,
+      Events events,
+      Attempt attempt,
+      HttpServletRequest request,
+      HttpServletResponse response) {
+    this.options = options;
+    this.events = events;
+    this.attempt = attempt;
+    this.request = new ReadRequest(request);
+    this.response = new HeldResponse(response);
+    // The rules are read now, because a forward or an asynchronous dispatch changes the path.
+    isSecret = options.oneTimeSecret.test(request);
+    options.temporaryStatuses.forEach(
+        (status, routes) -> {
+          if (routes.test(request)) {
+            temporaryStatuses.add(status);
+          }
+        });
+  }
+
+  void serve(String user, String action, FilterChain chain) throws IOException, ServletException {
+    try {
+      Reply reply = readAndClaim(user, action);
+      if (reply.says("run")) {
+        run(chain);
+      } else {
+        response.send(reply);
+      }
+    } finally {
+      if (!isAsynchronous) {
+        request.discardBody();
+      }
+    }
+  }
+
+  private Reply readAndClaim(String user, String action) throws IOException, ServletException {
+    Fingerprint fingerprint;
+    try {
+      fingerprint = request.read(options.bodyLimit);
+    } catch (Refusal refusal) {
+      events.replayedOrRefused(refusal.problem());
+      return refusal.problem();
+    }
+    String key = String.join(",", Collections.list(request.getHeaders(KEY_HEADER)));
+    return attempt.claim(user, key, action, fingerprint);
+  }
+
+  private void run(FilterChain chain) throws IOException, ServletException {
+    try {
+      chain.doFilter(new WatchedRequest(), response);
+    } catch (Throwable exception) {
+      if (response.hasLeft()
+          || causesOf(exception).stream().noneMatch(Form.Malformed.class::isInstance)) {
+        closeAfter(exception);
+        throw exception;
+      }
+      response.sendError(400); // as the container does for a form that it cannot parse
+    }
+    if (isAsynchronous) {
+      events.responseNotKept("responds asynchronously");
+    } else if (response.hasLeft()) {
+      events.responseNotKept("sends a stream or a very long response");
+      close(response.getStatus(), Map.of(), null);
+    } else {
+      storeAndSend();
+    }
+  }
+
+  private void storeAndSend() throws IOException, ServletException {
+    Reply reply = close(response.getStatus(), response.headersToStore(), response.body());
+    if (reply.says("stored") && !isSecret) {
+      response.newCookies().forEach(events::droppedCookie);
+    }
+    if (reply.says("watch") && reply.status() != 0) {
+      if (response.isCommitted()) { // only an exception can take sendRedirect() back
+        throw new ServletException("The outcome of the request is unknown.");
+      }
+      response.undoHandler();
+    }
+    response.send(reply);
+  }
+
+  private void closeAfter(Throwable exception) {
+    int status = 500;
+    try {
+      status =
+          causesOf(exception).stream()
+              .mapToInt(options.statusOfException)
+              .filter(named -> named >= 400 && named < 500 && !response.hasLeft())
+              .findFirst()
+              .orElse(500);
+    } finally {
+      if (status == 500) {
+        close(status, Map.of(), null);
+      } else {
+        close(status, ErrorPage.headersFor(null), new byte[0]);
+      }
+    }
+  }
+
+  private static List<Throwable> causesOf(Throwable exception) {
+    var causes = new ArrayList<Throwable>();
+    for (var cause = exception;
+        cause != null && !causes.contains(cause);
+        cause = cause.getCause()) {
+      causes.add(cause);
+    }
+    return causes;
+  }
+
+  private Reply close(int status, Map<String, String> headers, byte[] body) {
+    if (isClosed.getAndSet(true)) { // an exception after startAsync() ends the request twice
+      return Reply.UNCHANGED;
+    }
+    boolean isTemporary = temporaryStatuses.contains(status);
+    return attempt.close(new Outcome(status, isTemporary, isSecret, headers, body));
+  }
+
+  /**
+   * No filter sees the end of an asynchronous response, such as that of a future. So the response
+   * leaves as it would without a key, and only its status is kept for retries.
+   */
+  private final class WatchedRequest extends HttpServletRequestWrapper implements AsyncListener {
+    private volatile boolean isCutOff; // by an error, a hang-up or a timeout
+
+    WatchedRequest() {
+      super(request);
+    }
+
+    /** For a forward, Jetty empties only its own buffer, and does not tell the wrappers. */
+    @Override
+    public RequestDispatcher getRequestDispatcher(String path) {
+      RequestDispatcher dispatcher = super.getRequestDispatcher(path);
+      return dispatcher == null ? null : new ResettingDispatcher(dispatcher);
+    }
+
+    @Override
+    public AsyncContext startAsync() {
+      return startAsync(this, response);
+    }
+
+    @Override
+    public AsyncContext startAsync(ServletRequest in, ServletResponse out) {
+      AsyncContext context = super.startAsync(in, out);
+      context.addListener(this);
+      isAsynchronous = true;
+      try {
+        response.release();
+      } catch (IOException error) {
+        throw new UncheckedIOException(error);
+      }
+      return context;
+    }
+
+    @Override
+    public void onComplete(AsyncEvent event) throws IOException {
+      int status = response.getStatus();
+      close(isCutOff && status < 400 ? 500 : status, Map.of(), null);
+      request.discardBody();
+    }
+
+    @Override
+    public void onError(AsyncEvent event) {
+      isCutOff = true;
+    }
+
+    @Override
+    public void onTimeout(AsyncEvent event) {
+      isCutOff = true;
+    }
+
+    @Override
+    public void onStartAsync(AsyncEvent event) {}
+  }
+
+  private record ResettingDispatcher(RequestDispatcher real) implements RequestDispatcher {
+    @Override
+    public void forward(ServletRequest in, ServletResponse out)
+        throws ServletException, IOException {
+      out.resetBuffer();
+      real.forward(in, out);
+    }
+
+    @Override
+    public void include(ServletRequest in, ServletResponse out)
+        throws ServletException, IOException {
+      real.include(in, out);
+    }
+  }
+}

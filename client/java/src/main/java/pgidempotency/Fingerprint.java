@@ -1,0 +1,94 @@
+package pgidempotency;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.ByteArrayOutputStream;
+import java.io.OutputStream;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.HexFormat;
+import java.util.Locale;
+
+/**
+ * Tells a retry from another request with the same key. Write the covered body to this stream.
+ *
+ * <p>Only PostgreSQL can make JSON canonical, so it gets a body of up to 1 MiB that may be JSON.
+ * Any other body counts as its bytes, whose hash we can compute here. Stored keys depend on each
+ * detail of this class.
+ */
+final class Fingerprint extends OutputStream {
+  private static final int LONGEST_JSON = 1 << 20;
+
+  private final String method;
+  private final String path;
+  private final String query;
+  private final MessageDigest digest = sha256();
+  private final ByteArrayOutputStream shortBody = new ByteArrayOutputStream();
+  private long length;
+  private boolean hasFields;
+
+  Fingerprint(String method, String path, String query) {
+    this.method = method;
+    this.path = path;
+    this.query = query;
+    digest.update((method.toUpperCase(Locale.ROOT) + "\n" + path + "\n").getBytes(UTF_8));
+  }
+
+  /** Covers a field of a form or an upload, before any bytes. */
+  void addField(String name, String... values) {
+    for (String value : values) {
+      String line = name.length() + ":" + name + " " + value.length() + ":" + value + "\n";
+      byte[] bytes = line.getBytes(UTF_8);
+      hasFields = true;
+      write(bytes, 0, bytes.length);
+    }
+  }
+
+  @Override
+  public void write(int oneByte) {
+    write(new byte[] {(byte) oneByte}, 0, 1);
+  }
+
+  @Override
+  public void write(byte[] bytes, int offset, int count) {
+    digest.update(bytes, offset, count);
+    length += count;
+    if (length <= LONGEST_JSON && !hasFields) {
+      shortBody.write(bytes, offset, count);
+    }
+  }
+
+  boolean isEmpty() {
+    return length == 0;
+  }
+
+  /** Ends the fingerprint. After a failure, it can be called again. */
+  String inHexadecimal(Store store) throws Store.Failure {
+    byte[] body = shortBody.toByteArray();
+    boolean mayBeJson = length == body.length && beginsLikeJson(body);
+    byte[] hash = mayBeJson ? store.fingerprint(method, path, body) : digest.digest();
+    if (query != null && !query.isEmpty()) {
+      MessageDigest withQuery = sha256();
+      withQuery.update(hash);
+      hash = withQuery.digest(query.getBytes(UTF_8));
+    }
+    return HexFormat.of().formatHex(hash);
+  }
+
+  private static boolean beginsLikeJson(byte[] body) {
+    for (byte letter : body) {
+      if (" \t\r\n".indexOf(letter) < 0) {
+        return "{[\"-0123456789tfn".indexOf(letter) >= 0;
+      }
+    }
+    return false;
+  }
+
+  private static MessageDigest sha256() {
+    try {
+      return MessageDigest.getInstance("SHA-256");
+    } catch (NoSuchAlgorithmException error) {
+      throw new IllegalStateException("Each Java runtime has to have SHA-256.", error);
+    }
+  }
+}

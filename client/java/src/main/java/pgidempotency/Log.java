@@ -1,0 +1,54 @@
+package pgidempotency;
+
+import java.lang.System.Logger.Level;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+
+/** The lines that tell the operator what to change. A warning comes once per route. */
+final class Log {
+  private static final System.Logger LOGGER = System.getLogger("pgidempotency");
+  // A client can invent paths, so the memory of warnings has a limit.
+  private static final int MAX_WARNINGS = 1000;
+
+  private final Set<String> warnings = ConcurrentHashMap.newKeySet();
+
+  void failure(String action, String what, Exception error) {
+    LOGGER.log(Level.ERROR, action + ": " + what + ": " + error.getMessage(), error);
+  }
+
+  void unknownOutcome(String action, Reply.Claim claim, String user) {
+    String line =
+        "%s: the request failed after it may have written, so it has an unknown outcome. Retries"
+            + " are refused until you release or resolve it: principal_id %s, key %s, user %s";
+    LOGGER.log(Level.ERROR, line.formatted(action, claim.principalId(), claim.key(), quoted(user)));
+  }
+
+  void keyWithoutUser(String action) {
+    warnOnce(
+        action,
+        "has a key but no user, so it is not protected.",
+        "Authenticate before the filter, set the option principal, or exclude the route.");
+  }
+
+  void droppedCookie(String action, String cookie) {
+    String name = cookie.replaceFirst("(?s)(?:([^=;]*)=)?.*", "$1");
+    warnOnce(action, "set a cookie, and a replay lacks the cookie", quoted(name));
+  }
+
+  void responseNotKept(String action, String reason) {
+    warnOnce(action, reason + ",", "so retries get a 409 instead of its response.");
+  }
+
+  private void warnOnce(String action, String problem, String rest) {
+    String route = action.replaceAll("/(\\d[^/]*|[\\p{XDigit}-]{16,})", "/:id");
+    String warning = "%.300s %s".formatted(route, problem);
+    if (warnings.size() < MAX_WARNINGS && warnings.add(warning)) {
+      LOGGER.log(Level.WARNING, warning + " " + rest);
+    }
+  }
+
+  /** Keeps a client's text short, and from beginning a line in the log. */
+  private static String quoted(String text) {
+    return "\"%.200s\"".formatted(text.replaceAll("[\\p{C}\\p{Zl}\\p{Zp}\"]", "?"));
+  }
+}

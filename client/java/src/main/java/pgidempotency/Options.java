@@ -1,0 +1,135 @@
+package pgidempotency;
+
+import jakarta.servlet.http.HttpServletRequest;
+import java.security.Principal;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Objects;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import java.util.function.Predicate;
+import java.util.function.ToIntFunction;
+
+/**
+ * The options of {@link AtMostOnceFilter}. In Spring Boot, make them a bean.
+ *
+ * <pre>{@code
+ * new Options()
+ *     .exclude(request -> request.getRequestURI().startsWith("/webhooks/"))
+ *     .onEvent(event -> System.err.println(event));
+ * }</pre>
+ */
+public final class Options {
+  Function<HttpServletRequest, String> principal = Options::nameOfPrincipal;
+  long bodyLimit = 2L << 30;
+  Predicate<HttpServletRequest> exclude = request -> false;
+  Predicate<HttpServletRequest> oneTimeSecret = request -> false;
+  final Map<Integer, Predicate<HttpServletRequest>> temporaryStatuses = new HashMap<>();
+  ToIntFunction<Throwable> statusOfException = exception -> 500;
+  Consumer<Event> onEvent = event -> {};
+
+  /** Makes the default options. */
+  public Options() {}
+
+  private static String nameOfPrincipal(HttpServletRequest request) {
+    Principal user = request.getUserPrincipal();
+    return user == null ? null : user.getName();
+  }
+
+  /**
+   * Says who has sent a request. The default is the name of {@code getUserPrincipal()}.
+   *
+   * @param userId returns the user's id. If that is null or empty, the request is not protected.
+   * @return these options
+   */
+  public Options principal(Function<HttpServletRequest, String> userId) {
+    principal = Objects.requireNonNull(userId);
+    return this;
+  }
+
+  /**
+   * Limits the body of a request with a key, which gets a 413 if it is longer. The default is 2
+   * GiB. A body above 1 MiB waits for its handler in a temporary file.
+   *
+   * @param bytes the longest body
+   * @return these options
+   * @throws IllegalArgumentException if the limit is not positive
+   */
+  public Options bodyLimit(long bytes) {
+    if (bytes <= 0) {
+      throw new IllegalArgumentException("bodyLimit has to be positive, but is " + bytes);
+    }
+    bodyLimit = bytes;
+    return this;
+  }
+
+  /**
+   * Adds routes that the filter ignores, such as webhooks.
+   *
+   * @param routes tells whether a request goes to one of them
+   * @return these options
+   */
+  public Options exclude(Predicate<HttpServletRequest> routes) {
+    exclude = exclude.or(routes);
+    return this;
+  }
+
+  /**
+   * Adds routes whose response has a secret, such as a token or a password. That response stays out
+   * of the database, so the retry of a success gets a 409.
+   *
+   * @param routes tells whether a request goes to one of them
+   * @return these options
+   */
+  public Options oneTimeSecret(Predicate<HttpServletRequest> routes) {
+    oneTimeSecret = oneTimeSecret.or(routes);
+    return this;
+  }
+
+  /**
+   * Adds errors that are never stored. After one of them the retry runs, even if the handler has
+   * written. The status 500 includes exceptions.
+   *
+   * @param routes tells whether the statuses are temporary for a request
+   * @param statuses each from 400 to 599
+   * @return these options
+   * @throws IllegalArgumentException if a status is not an error
+   */
+  public Options temporaryStatuses(Predicate<HttpServletRequest> routes, int... statuses) {
+    for (int status : statuses) {
+      if (status < 400 || status > 599) {
+        throw new IllegalArgumentException(
+            "temporaryStatuses have to be from 400 to 599, but one is " + status);
+      }
+      temporaryStatuses.merge(status, routes, Predicate::or);
+    }
+    return this;
+  }
+
+  /**
+   * Names the exceptions that an earlier filter turns into a 4xx, so that they do not count as
+   * unknown outcomes. The exception still goes on to that filter, and a retry gets the container's
+   * error page for the status. In Spring Boot, those of Spring Security are known already.
+   *
+   * @param status returns the 4xx for an exception or for one of its causes, and otherwise 500
+   * @return these options
+   */
+  public Options statusOfException(ToIntFunction<Throwable> status) {
+    Objects.requireNonNull(status);
+    ToIntFunction<Throwable> earlier = statusOfException;
+    statusOfException =
+        exception -> Math.min(earlier.applyAsInt(exception), status.applyAsInt(exception));
+    return this;
+  }
+
+  /**
+   * Adds a callback for metrics and alerts. Its exceptions are only logged.
+   *
+   * @param callback is called from many threads, and should return quickly
+   * @return these options
+   */
+  public Options onEvent(Consumer<Event> callback) {
+    onEvent = onEvent.andThen(callback);
+    return this;
+  }
+}

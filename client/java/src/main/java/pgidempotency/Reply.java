@@ -1,0 +1,68 @@
+package pgidempotency;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.time.Duration;
+import java.util.LinkedHashMap;
+import java.util.Locale;
+import java.util.Map;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/**
+ * A row of idempotency_open or idempotency_close, or a problem of the filter itself. A status of 0
+ * and a body of null leave those of the handler as they are.
+ */
+record Reply(String next, int status, Map<String, String> headers, byte[] body, Claim claim) {
+  static final String OUTCOME_UNKNOWN = "outcome_unknown";
+
+  /** Stands in for the reply of idempotency_close while PostgreSQL is away. */
+  static final Reply UNCHANGED = new Reply("send", 0, Map.of(), null, null);
+
+  /** The proof that an attempt holds a key. */
+  record Claim(String json, String principalId, String key) {}
+
+  static Reply problem(int status, String title, String detail) {
+    var problem = new LinkedHashMap<String, Object>();
+    problem.put("type", "about:blank");
+    problem.put("title", title);
+    problem.put("status", status);
+    problem.put("detail", detail);
+    problem.put("code", title.toLowerCase(Locale.ROOT).replace(' ', '_'));
+    var headers = new LinkedHashMap<String, String>();
+    headers.put("Content-Type", "application/problem+json");
+    if (status == 503) {
+      headers.put("Retry-After", "1");
+    }
+    return new Reply("send", status, headers, Json.of(problem).getBytes(UTF_8), null);
+  }
+
+  boolean says(String step) {
+    return next.equals(step);
+  }
+
+  boolean isReplay() {
+    return headers.containsKey("Idempotent-Replay");
+  }
+
+  boolean isInProgress() {
+    return !isReplay() && code().equals("request_in_progress");
+  }
+
+  /** The code of a problem document that we have made. */
+  String code() {
+    return member("code");
+  }
+
+  /** How long the other attempt has held the key. A database before 1.7 does not tell. */
+  Duration ageOfOtherAttempt() {
+    String milliseconds = member("running_ms");
+    return Duration.ofMillis(milliseconds.isEmpty() ? 0 : Long.parseLong(milliseconds));
+  }
+
+  private String member(String name) {
+    String json = body == null ? "" : new String(body, UTF_8);
+    Matcher member = Pattern.compile("\"" + name + "\": *\"?(\\w+)").matcher(json);
+    return member.find() ? member.group(1) : "";
+  }
+}

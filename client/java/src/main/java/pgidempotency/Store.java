@@ -1,0 +1,217 @@
+package pgidempotency;
+
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.Map;
+import java.util.TreeMap;
+import javax.sql.DataSource;
+
+/** The SQL calls. Each is one statement that commits by itself, and is safe to repeat. */
+final class Store {
+  // A host that has gone silent must not keep a request for ever.
+  private static final int NETWORK_TIMEOUT_MILLISECONDS = 60_000;
+
+  private static final String FIND_SCHEMA =
+      """
+      SELECT pronamespace::regnamespace::text AS schema, is_usable,
+        quote_ident(current_user) AS role
+      FROM pg_catalog.pg_proc, pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable
+      WHERE proname = 'idempotency_open'
+      ORDER BY is_usable DESC, pg_catalog.pg_function_is_visible(oid) DESC,
+        pronamespace::regnamespace::text = 'idempotency' DESC
+      LIMIT 1
+      """;
+  private static final String SELECT_REPLY =
+      """
+      SELECT next, status, body, claim, claim ->> 'principal_id' AS principal_id,
+        claim ->> 'key' AS key,
+        ARRAY(SELECT ARRAY[key, value] FROM json_each_text(headers) WHERE value <> '') AS headers
+      FROM
+      """;
+
+  private final DataSource pool;
+  private final long start = System.nanoTime();
+  private volatile Installation installation;
+
+  /** Whether the database has turned out to be older than 1.7. */
+  volatile boolean refusesMarkFirst;
+
+  Store(DataSource pool) {
+    this.pool = pool;
+  }
+
+  /** Only this statement has a body. It never waits, so it stays out of the log of slow ones. */
+  byte[] fingerprint(String method, String path, byte[] body) throws Failure {
+    String sql = "SELECT %s.idempotency_fingerprint(?, ?, ?)";
+    return call(sql, row -> row.getBytes(1), method, path, body);
+  }
+
+  Reply open(Map<String, Object> request) throws Failure {
+    return call(SELECT_REPLY + "%s.idempotency_open(?::jsonb)", Store::replyIn, Json.of(request));
+  }
+
+  void mark(Reply.Claim claim) throws Failure {
+    String sql =
+        """
+        SELECT %s.idempotency_mark(principal_id, key, attempt, true)
+        FROM json_to_record(?::json) AS claim (principal_id uuid, key uuid, attempt uuid)
+        """;
+    call(sql, row -> row.getBoolean(1), claim.json());
+  }
+
+  Reply close(Reply.Claim claim, Map<String, Object> response, byte[] body) throws Failure {
+    String sql = SELECT_REPLY + "%s.idempotency_close(?::json, ?::jsonb, ?::bytea)";
+    return call(sql, Store::replyIn, claim.json(), Json.of(response), body);
+  }
+
+  /** How long a retry waits for the attempt that holds its key. */
+  Duration waitLimit() throws Failure {
+    String sql =
+        """
+        SELECT 1000 * date_part('epoch', coalesce(nullif(current_setting('lock_timeout'), '0'),
+          %s.idempotency_setting('wait_timeout'))::interval)
+        """;
+    return call(sql, row -> Duration.ofMillis((long) row.getDouble(1)));
+  }
+
+  /**
+   * An attempt from before this process has probably died with the previous one, and retries that
+   * waited for it would take all threads of the restarted service.
+   */
+  boolean isYoungerThan(Duration ageOfAttempt) {
+    return System.nanoTime() - start < ageOfAttempt.toNanos();
+  }
+
+  private static Reply replyIn(ResultSet row) throws SQLException {
+    var headers = new TreeMap<String, String>(String.CASE_INSENSITIVE_ORDER);
+    for (Object header : (Object[]) row.getArray("headers").getArray()) {
+      String[] nameAndValue = (String[]) header;
+      headers.put(nameAndValue[0], nameAndValue[1].replaceAll("[\r\n]", " "));
+    }
+    var claim =
+        new Reply.Claim(
+            row.getString("claim"), row.getString("principal_id"), row.getString("key"));
+    return new Reply(
+        row.getString("next"), row.getInt("status"), headers, row.getBytes("body"), claim);
+  }
+
+  /** Runs a statement in which %s stands for the schema of our functions. */
+  private <T> T call(String sql, RowReader<T> reader, Object... values) throws Failure {
+    Installation known = installation;
+    if (known == null) {
+      known = findInstallation();
+      installation = known;
+    }
+    try {
+      return query(sql.formatted(known.schema()), reader, values);
+    } catch (Failure failure) {
+      if (failure.is("42883|3F000")) { // the functions have been moved or dropped
+        installation = null;
+      }
+      throw failure.is("42501") ? missingGrant(known.role(), failure.getMessage()) : failure;
+    }
+  }
+
+  private Installation findInstallation() throws Failure {
+    Installation found =
+        query(
+            FIND_SCHEMA,
+            row ->
+                new Installation(
+                    row.getString("schema"), row.getBoolean("is_usable"), row.getString("role")));
+    if (found == null) {
+      throw new Failure("The database has no function idempotency_open. Install pg_idempotency.");
+    }
+    if (!found.isUsable()) {
+      throw missingGrant(found.role(), "it lacks USAGE on the schema " + found.schema());
+    }
+    return found;
+  }
+
+  private static Failure missingGrant(String role, String reason) {
+    String advice =
+        "The role %s may not use pg_idempotency (%s). Run as an administrator: GRANT"
+            + " idempotency_app TO %1$s; If that role was created after the installation, install"
+            + " again, which grants its privileges.";
+    return new Failure(advice.formatted(role, reason));
+  }
+
+  /** Returns the first row, or null if there is none. */
+  private <T> T query(String sql, RowReader<T> reader, Object... values) throws Failure {
+    boolean hasConnected = false;
+    try (Connection connection = pool.getConnection()) {
+      hasConnected = true;
+      connection.setAutoCommit(true);
+      if (connection.getNetworkTimeout() == 0) {
+        connection.setNetworkTimeout(Runnable::run, NETWORK_TIMEOUT_MILLISECONDS);
+      }
+      try (PreparedStatement statement = connection.prepareStatement(sql)) {
+        for (int index = 0; index < values.length; index++) {
+          statement.setObject(index + 1, values[index]);
+        }
+        ResultSet rows = statement.executeQuery();
+        return rows.next() ? reader.read(rows) : null;
+      }
+    } catch (SQLException error) {
+      throw new Failure(error, hasConnected);
+    } catch (RuntimeException error) { // some pools report a failed start in this way
+      throw new Failure(new SQLException(error), hasConnected);
+    }
+  }
+
+  /** Something that uses the store. */
+  interface Call<T> {
+    T run() throws Failure;
+  }
+
+  private interface RowReader<T> {
+    T read(ResultSet row) throws SQLException;
+  }
+
+  private record Installation(String schema, boolean isUsable, String role) {}
+
+  /** A call that has failed. Its message is one line, without the values that a detail can have. */
+  static final class Failure extends Exception {
+    private static final long serialVersionUID = 1;
+    private static final String NO_CONNECTION = "08001";
+
+    private final String sqlstate;
+
+    Failure(String message) {
+      super(message);
+      sqlstate = "";
+    }
+
+    Failure(SQLException cause, boolean hasConnected) {
+      super(String.valueOf(cause.getMessage()).split("\\R", 2)[0], cause);
+      sqlstate = hasConnected ? String.valueOf(cause.getSQLState()) : NO_CONNECTION;
+    }
+
+    private boolean is(String sqlstates) {
+      return sqlstate.matches(sqlstates);
+    }
+
+    /** Whether the statement may have committed all the same. */
+    boolean isLostReply() {
+      return is("08...|57P0[1-5]") && !is(NO_CONNECTION);
+    }
+
+    /** Whether another try can help at once. For a connection, the pool has waited already. */
+    boolean isWorthRepeating() {
+      return isLostReply() || is("40001|40P01|55P03");
+    }
+
+    /** Whether a later request can succeed although nobody has changed anything. */
+    boolean isTemporary() {
+      return isWorthRepeating() || is("(08|53|57)...|25P0[34]|25006|IK001");
+    }
+
+    /** Whether a function has refused an argument, as an older one does with a new member. */
+    boolean isRefusedArgument() {
+      return is("22023");
+    }
+  }
+}

@@ -1,0 +1,54 @@
+package pgidempotency.spring;
+
+import java.sql.SQLException;
+import javax.sql.DataSource;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.context.annotation.Bean;
+import org.springframework.util.ClassUtils;
+import pgidempotency.AtMostOnceFilter;
+import pgidempotency.Options;
+
+/**
+ * Registers {@link AtMostOnceFilter}, unless the application has such a bean. The filter takes the
+ * bean {@link Options} if there is one, with the {@link IdempotencyProperties} on top.
+ */
+@AutoConfiguration
+@ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+@ConditionalOnProperty(name = "idempotency.enabled", matchIfMissing = true)
+@ConditionalOnMissingBean(AtMostOnceFilter.class)
+@EnableConfigurationProperties(IdempotencyProperties.class)
+public final class IdempotencyAutoConfiguration {
+  private static final String SPRING_SECURITY = "org.springframework.security.core.Authentication";
+
+  IdempotencyAutoConfiguration() {}
+
+  @Bean
+  KeyPool idempotencyKeyPool(ObjectProvider<DataSource> pools, IdempotencyProperties properties)
+      throws SQLException {
+    return KeyPool.like(pools.getIfUnique(), properties.poolSize());
+  }
+
+  /** A filter without an order comes last, so Spring Security has authenticated the request. */
+  @Bean
+  AtMostOnceFilter idempotencyFilter(
+      KeyPool pool, IdempotencyProperties properties, ObjectProvider<Options> ownOptions) {
+    Options options = ownOptions.getIfAvailable(Options::new);
+    properties.exclude().forEach(route -> options.exclude(Route.parse(route)));
+    properties.oneTimeSecret().forEach(route -> options.oneTimeSecret(Route.parse(route)));
+    properties
+        .temporaryStatuses()
+        .forEach(status -> options.temporaryStatuses(any -> true, status));
+    if (properties.bodyLimit() != null) {
+      options.bodyLimit(properties.bodyLimit().toBytes());
+    }
+    if (ClassUtils.isPresent(SPRING_SECURITY, getClass().getClassLoader())) {
+      options.statusOfException(SecurityExceptions::statusOf);
+    }
+    return new AtMostOnceFilter(pool.connections(), options);
+  }
+}

@@ -1,0 +1,27 @@
+package pgidempotency.spring;
+
+import java.util.List;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.DefaultValue;
+import org.springframework.util.unit.DataSize;
+
+/**
+ * The properties below {@code idempotency}. A route is a path pattern of Spring, with or without a
+ * method, such as {@code POST /tokens} or {@code /webhooks/**}. An unknown name is an error at
+ * startup, since a misspelt {@code one-time-secret} would store secrets.
+ *
+ * @param enabled whether the filter is registered
+ * @param exclude the routes that the filter ignores
+ * @param oneTimeSecret the routes whose responses stay out of the database
+ * @param temporaryStatuses the errors, on all routes, after which a retry runs
+ * @param bodyLimit the longest body of a request with a key, or null for the default
+ * @param poolSize the number of connections that the filter may open
+ */
+@ConfigurationProperties(prefix = "idempotency", ignoreUnknownFields = false)
+public record IdempotencyProperties(
+    @DefaultValue("true") boolean enabled,
+    @DefaultValue List<String> exclude,
+    @DefaultValue List<String> oneTimeSecret,
+    @DefaultValue List<Integer> temporaryStatuses,
+    DataSize bodyLimit,
+    @DefaultValue("4") int poolSize) {}

@@ -1,0 +1,33 @@
+package pgidempotency.spring;
+
+import com.zaxxer.hikari.HikariDataSource;
+import java.sql.SQLException;
+import javax.sql.DataSource;
+
+/** The filter's own pool. As a bean of the type DataSource, it would replace the application's. */
+record KeyPool(HikariDataSource connections) implements AutoCloseable {
+  private static final int CONNECTION_TIMEOUT_MILLISECONDS = 2000;
+
+  /** Makes a pool that connects as the application's pool does, wherever its settings came from. */
+  static KeyPool like(DataSource application, int size) throws SQLException {
+    if (application == null || !application.isWrapperFor(HikariDataSource.class)) {
+      throw new IllegalStateException(
+          "pg_idempotency copies the settings of the application's HikariDataSource, but there is"
+              + " none, or no primary one. Define a bean AtMostOnceFilter with a pool of its own,"
+              + " or set idempotency.enabled=false.");
+    }
+    var pool = new HikariDataSource();
+    application.unwrap(HikariDataSource.class).copyStateTo(pool);
+    pool.setPoolName("pg-idempotency");
+    pool.setMaximumPoolSize(size);
+    pool.setMinimumIdle(1);
+    pool.setConnectionTimeout(CONNECTION_TIMEOUT_MILLISECONDS);
+    pool.setAutoCommit(true);
+    return new KeyPool(pool);
+  }
+
+  @Override
+  public void close() {
+    connections.close();
+  }
+}
