@@ -1,0 +1,71 @@
+package shop;
+
+import java.io.IOException;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.security.access.prepost.PreAuthorize;
+import org.springframework.security.authentication.BadCredentialsException;
+import org.springframework.security.config.annotation.method.configuration.EnableMethodSecurity;
+import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestBody;
+import org.springframework.web.bind.annotation.RequestMapping;
+import org.springframework.web.bind.annotation.RequestParam;
+import org.springframework.web.bind.annotation.RestController;
+import org.springframework.web.multipart.MultipartFile;
+import org.springframework.web.servlet.View;
+import org.springframework.web.servlet.view.RedirectView;
+
+/** The routes that boot_test.py adds to the example. */
+@RestController
+public class MoreRoutes {
+  @Configuration
+  @EnableMethodSecurity
+  static class MethodSecurity {}
+
+  private final Shop shop;
+
+  MoreRoutes(Shop shop) {
+    this.shop = shop;
+  }
+
+  @PostMapping({"/tokens", "/users/{id}/password", "/webhooks/mail"})
+  public Map<String, Object> order() {
+    return shop.addOrder(new Shop.Order("A"));
+  }
+
+  @PostMapping("/future")
+  public CompletableFuture<String> future() {
+    return CompletableFuture.supplyAsync(() -> "later");
+  }
+
+  @PostMapping("/upload")
+  public String upload(@RequestParam MultipartFile file, @RequestParam String title)
+      throws IOException {
+    return title + file.getBytes().length;
+  }
+
+  @RequestMapping("/field")
+  public String field(@RequestParam String a) {
+    return a;
+  }
+
+  @RequestMapping("/form")
+  public String form(@RequestBody String form) {
+    return form;
+  }
+
+  @PostMapping("/redirect")
+  public View redirect() {
+    return new RedirectView("/thanks");
+  }
+
+  @PostMapping("/forbidden")
+  @PreAuthorize("hasRole('ADMIN')")
+  public void forbidden() {}
+
+  @PostMapping("/unauthorized")
+  public void unauthorized() {
+    throw new BadCredentialsException("planned");
+  }
+}

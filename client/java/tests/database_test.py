@@ -1,0 +1,98 @@
+"""What the filter sends to PostgreSQL, and what it does while PostgreSQL is away."""
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from java_services import Service, conformance_service
+from proxy import Fate
+from rules.own_commits import OWN, claim_in_another_process, make_attempt_older, retry
+from rules.requests import FORM, upload
+from script import GATE, ORDER, script
+from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
+
+
+@pytest.fixture(name="service", scope="module")
+def running_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
+    with conformance_service(tmp_path_factory.mktemp("service")) as service:
+        yield service
+
+
+@pytest.fixture(name="t")
+def trial(service: Service) -> Iterator[Trial]:
+    """The filter has found its schema and has a connection when the test begins."""
+    with service.trial() as t:
+        service.proxy.come_back()
+        t.wait_until(lambda: t.post(script(), OWN, key=new_key()).status == 201, "a connection")
+        yield t
+
+
+@pytest.mark.parametrize(
+    ("content_type", "body", "statements"),
+    [
+        ("application/json", b"", 2),
+        (FORM, b"a=1", 2),
+        (*upload("first", b"{}"), 2),
+        ("text/xml", b"<a/>", 2),
+        ("application/json", b"{}", 3),
+    ],
+)
+def test_only_json_needs_a_third_statement(
+    service: Service, t: Trial, content_type: str, body: bytes, statements: int
+) -> None:
+    service.proxy.watch()
+    expect_fresh(t.post(script(), OWN, content_type=content_type, body=body))
+    sent = [request for request in service.proxy.sent if b"idempotency_" in request]
+    assert len(sent) == statements
+    assert not any(b"BEGIN" in request for request in service.proxy.sent)
+
+
+def test_key_whose_claim_had_no_reply_is_freed_after_the_outage(service: Service, t: Trial) -> None:
+    service.proxy.once("idempotency_open(", Fate.LOSE_REPLY, then_down=True)
+    expect_problem(t.post(ORDER, OWN), 503, "service_unavailable")
+    assert t.stored("state") == "in_progress"
+    service.proxy.come_back()
+    t.wait_until(lambda: t.stored("state") != "in_progress", "the free key")
+    expect_fresh(retry(t))
+    t.expect_effects("retry")
+
+
+def test_all_keys_of_an_outage_share_one_thread(service: Service, t: Trial) -> None:
+    def lose_each_close(request: bytes) -> Fate:
+        return Fate.LOSE_REQUEST if b"idempotency_close(" in request else Fate.PASS
+
+    with t.closed_gate():
+        calls = [t.start(script(GATE), OWN, key=key) for key in (t.key, new_key(), new_key())]
+        t.wait_at_gate(len(calls))
+        service.proxy.fate_of = lose_each_close
+    for call in calls:
+        expect_fresh(call.response())
+    assert service.threads().count('"pg-idempotency"') == 1
+    service.proxy.come_back()
+    query = "SELECT bool_and(state = 'completed') FROM idempotency_keys WHERE principal_id = %s"
+    t.wait_until(lambda: t.value(query, t.user), "all closes")
+
+
+def test_retry_does_not_wait_for_an_attempt_from_before_the_start(tmp_path: Path) -> None:
+    with conformance_service(tmp_path) as service, service.trial() as t:
+        claim_in_another_process(t)
+        make_attempt_older(t, "4 min")
+        t.execute("ALTER ROLE service SET idempotency.wait_timeout = '1h'")
+        try:
+            expect_problem(t.post(ORDER, OWN), 409, "request_in_progress")
+        finally:
+            t.execute("ALTER ROLE service RESET idempotency.wait_timeout")
+
+
+def test_database_without_the_functions_gives_500_and_advice(tmp_path: Path) -> None:
+    with conformance_service(tmp_path, PGDATABASE="postgres") as service, service.trial() as t:
+        expect_problem(t.post(script(), OWN), 500, "internal_error")
+        assert "Install pg_idempotency" in service.log.read_text()
+
+
+def test_request_and_its_retry_have_their_events(t: Trial) -> None:
+    earlier_lines = len(t.log_lines())
+    first = t.post(ORDER, OWN)
+    expect_replay(t.post(ORDER, OWN), first)
+    lines = [line for line in t.log_lines()[earlier_lines:] if "conformance event" in line]
+    events = [line.split(": ")[1].strip() for line in lines]
+    assert events[-3:] == ["started 0", "stored 201", "replayed 201"]

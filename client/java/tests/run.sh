@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Tests what the conformance service cannot show of client/java: its layout, its README, Spring Boot, outages and costs.
+# Called by tests/run.sh.
+#
+#   run.sh [PYTEST-ARGUMENT...]
+#   run.sh released [PYTEST-ARGUMENT...]    tests with the filter of 1.6, after tests/released/unpack.sh
+. "$(dirname "$0")/../../../tests/support/lib.sh"
+here=client/java/tests
+
+run_pytest() { # ARGUMENT...
+  JAVA_BUILD=$work/java PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/support \
+    /usr/bin/python3 -m pytest -p no:cacheprovider "$@"
+}
+
+tests/support/packages.sh python3-pytest
+"$apps/java/build.sh" "$work/java"
+start_protocol_server test "${INSTALLATION:-extension}"
+if [ "${1:-}" = released ]; then
+  test_that 'java: the keys of the filter of 1.6' run_pytest "$here/released_test.py" "${@:2}"
+else
+  test_that 'java: google-java-format' finds_nothing "$here/format.sh"
+  test_that 'java: the package' run_pytest "$here" --ignore "$here/released_test.py" "$@"
+fi
