@@ -15,7 +15,7 @@ from proxy import FORBIDDEN, LOSE_END
 from rules.log import the_line_about_the_case, without_the_grant
 from rules.own_commits import OWN, expect_outcome_unknown, expect_retry_runs
 from rules.requests import FORM, upload
-from script import JSON, ORDER, THROW, action, in_attempts, notice, script, write
+from script import JSON, ORDER, THROW, action, failure, in_attempts, notice, script, write
 from trial import Target, Trial, expect_fresh, expect_problem, expect_replay
 
 BODY_LIMIT = 1 << 20
@@ -95,7 +95,7 @@ def test_refusal_after_a_lost_mark_has_no_header_of_the_handler(t: Trial) -> Non
 
 
 def test_database_that_refuses_the_claim_gives_503(t: Trial) -> None:
-    with t.trigger_on_key("claim", "SELECT 1 / 0"):
+    with t.trigger_on_key("claim", failure("53100")):
         response = t.post(ORDER, OWN)
     expect_problem(response, 503, "service_unavailable")
     assert response.header("Retry-After") == "1"

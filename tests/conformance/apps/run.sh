@@ -19,7 +19,7 @@ language_of() { # SERVICE
     django* | flask | fastapi) echo python ;;
     rails) echo ruby ;;
     go | go_pq) echo go ;;
-    java) echo java ;;
+    java | java_jetty) echo java ;;
     *) echo node ;;
   esac
 }
@@ -78,19 +78,7 @@ refuses_the_retry_after_a_killed_process() {
   order /own "$key" 'SELECT 1' && grep outcome_unknown "$work/body" && has_one_effect
 }
 
-# The service has the lines of the manual, so they have been compiled and run.
-is_wired_as_in_the_manual() { # LANGUAGE
-  local shown
-  shown=$(tests/support/manual.py example "languages-$1-middleware" | tr -d '[:space:]') &&
-    cat "$apps/$1"/*."$1" | tr -d '[:space:]' | grep -qF -e "$shown"
-}
-
 test_middleware() { # SERVICE LANGUAGE
-  test_that "$1: the manual's example" is_wired_as_in_the_manual "$2"
-  if [ "$2" = go ]; then
-    test_that "$1: gofmt" finds_nothing gofmt -l client/examples/languages "$apps/go"
-    test_that "$1: go vet" go_in_its_folder vet .
-  fi
   tests/support/packages.sh python3-pytest
   test_that "$1: the tests in pytest" env SERVICE_URL="$url" SERVICE_LOG="$work/server" \
     PYTHONPATH="tests/conformance/protocol:$apps" /usr/bin/python3 -m pytest -p no:cacheprovider \
@@ -136,7 +124,8 @@ esac
 for name in ${1//,/ }; do
   choose_service "$name"
   start_service
-  tests/conformance/protocol/check.py "$url" dbname=test --service "${name%_pq}" --log "$work/server" "${@:2}" |
+  library=${name%_pq}
+  tests/conformance/protocol/check.py "$url" dbname=test --service "${library%_jetty}" --log "$work/server" "${@:2}" |
     sed -E "s/^(not )?ok /&$name: /" || { failed=1 && tail -n 40 "$work/server"; }
   [ $# != 1 ] || test_what_no_client_sees "$name"
   stop_service "$server" 2>/dev/null

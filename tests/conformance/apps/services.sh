@@ -1,15 +1,6 @@
 # How to start the conformance service of each framework. A script sources this file after lib.sh.
 # shellcheck shell=bash
 
-# Builds the middleware beside keyed_request.go, since a user may copy both into one package.
-build_go_service() {
-  command -v go >/dev/null || tests/support/packages.sh golang-go
-  mkdir "$work/go"
-  cp client/examples/languages/*.go tests/docs/languages/go.{mod,sum} "$apps"/go/*.go "$work/go"
-  go_in_its_folder build -o service .
-}
-go_in_its_folder() { (cd "$work/go" && go "$@"); } # ARGUMENT...
-
 # Sets the array $service to the command. The service connects as libpq's variables say.
 choose_service() { # NAME [POOL-SIZE-OF-RAILS]
   local gunicorn=(PYTHONPATH="$python_apps" "${GUNICORN:-gunicorn}" --bind 127.0.0.1:0) framework=${1%_*}
@@ -30,7 +21,7 @@ choose_service() { # NAME [POOL-SIZE-OF-RAILS]
       ;;
     go | go_pq)
       local driver=pgx options=sslmode=disable
-      [ -e "$work/go" ] || build_go_service
+      [ -e "$work/go" ] || "$apps/go/build.sh" "$work/go" >&2
       # Both drivers prepare a statement in a round trip of its own, unless they are told not to.
       case $1:${POOLER:-} in
         go:?*) options+=' default_query_exec_mode=simple_protocol' ;;
@@ -39,9 +30,11 @@ choose_service() { # NAME [POOL-SIZE-OF-RAILS]
       [ "$1" = go ] || driver=postgres
       service+=("$work/go/service" "$driver" "$options")
       ;;
-    java)
+    java | java_jetty)
+      local container=tomcat
+      [ "$1" = java ] || container=jetty
       [ -e "$work/java" ] || "$apps/java/build.sh" "$work/java" >&2
-      service+=(java -cp "$work/java:$work/java/*" ProtocolService "$work/java")
+      service+=(java -cp "$work/java:$work/java/*" ProtocolService "$container" "$work/java")
       ;;
     *) echo "there is no service $1" >&2 && exit 2 ;;
   esac
