@@ -6,6 +6,10 @@
 . "$(dirname "$0")/../../../support/lib.sh"
 module=$apps/go
 
+# With an empty cache, minutes would go into vetting the frameworks, and into Gin's MessagePack.
+# So go vet has a test of its own, and Gin is built with the tag nomsgpack.
+go_test() { go -C "$1" test -race -vet=off -count=1 "${@:2}"; } # FOLDER ARGUMENT...
+
 # The README's checkout is in the home folder. So the test has its own home, but keeps Go's caches.
 install_as_in_the_readme() {
   local shop=$work/home/shop driver name settings=()
@@ -41,9 +45,9 @@ test_package() {
   local label
   test_that 'gofmt' finds_nothing gofmt -l client/go "$module"
   test_that 'the module requires nothing' test "$(go -C client/go list -m all | wc -l)" = 1
-  test_that 'go vet' go -C "$module" vet -race ./... pg-idempotency/idempotency
+  test_that 'go vet' go -C "$module" vet -race . ./hello pg-idempotency/idempotency
   test_that 'staticcheck' go -C "$module" tool staticcheck pg-idempotency/idempotency
-  test_that 'the tests without a database' go -C client/go test -race -count=1 .
+  test_that 'the tests without a database' go_test client/go .
 
   test_that "the README's installation" install_as_in_the_readme
   start_http_server "$work/home/shop/hello" -listen 127.0.0.1:0
@@ -51,7 +55,7 @@ test_package() {
   for label in new net-http chi echo gin wrap-server options; do
     test_that "the README's lines go-$label" is_in_a_program "go-$label"
   done
-  test_that 'the tests with frameworks and a database' go -C "$module" test -race -count=1 ./behaviour
+  test_that 'the tests with frameworks and a database' go_test "$module" -tags nomsgpack ./behaviour
 }
 
 test_beside_the_release() {
@@ -61,7 +65,7 @@ test_beside_the_release() {
   cp -r "$module" "$work/go"
   cp tests/released/1.6/client/examples/languages/at_most_once.go "$work/go/upgrade"
   go -C "$work/go" mod edit -replace "pg-idempotency/idempotency=$PWD/client/go"
-  test_that 'the file and the database of 1.6' go -C "$work/go" test -race -count=1 -tags released ./upgrade
+  test_that 'the file and the database of 1.6' go_test "$work/go" -tags released ./upgrade
 }
 
 start_server
