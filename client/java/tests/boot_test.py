@@ -40,7 +40,8 @@ def built_example(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.copytree(EXAMPLE, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("target"))
     shutil.copy(ROOT / "client/java/tests/MoreRoutes.java", folder / "src/main/java/shop")
     run_example("java-flyway", folder)
-    maven = ["mvn", "--batch-mode", "--quiet", f"-Dmaven.repo.local={BUILD}/repository"]
+    maven = ["flock", str(Path.home() / ".m2/repository"), "mvn"]  # as in build.sh
+    maven += ["--batch-mode", "--quiet", f"-Dmaven.repo.local={BUILD}/repository"]
     subprocess.run([*maven, "compile", "dependency:copy-dependencies"], cwd=folder, check=True)
     subprocess.run(["psql", "-c", "CREATE DATABASE flyway OWNER service"], check=True)
     return folder

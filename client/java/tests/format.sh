@@ -11,7 +11,8 @@ jar=$folder/google-java-format-$version-all-deps.jar
 
 if [ ! -e "$jar" ]; then
   tests/support/packages.sh default-jdk-headless maven
-  said=$(mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+  mkdir -p ~/.m2/repository
+  said=$(flock ~/.m2/repository mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
     -Dartifact="com.google.googlejavaformat:google-java-format:$version:jar:all-deps" \
     -DoutputDirectory="$folder" 2>&1) || { echo "$said" >&2 && exit 1; }
 fi

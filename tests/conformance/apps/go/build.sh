@@ -4,5 +4,6 @@
 #   build.sh FOLDER
 set -euo pipefail
 folder=$(realpath -m "$1")
-cd "$(dirname "$0")"
-go build -race -o "$folder/service" .
+cd "$(dirname "$0")/../../../.."
+. tests/conformance/apps/go/toolchain.sh
+go -C tests/conformance/apps/go build -race -o "$folder/service" .

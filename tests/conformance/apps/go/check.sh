@@ -4,6 +4,7 @@
 #
 #   check.sh [released]   with the word, it compares with the file of 1.6, after tests/released/unpack.sh
 . "$(dirname "$0")/../../../support/lib.sh"
+. tests/conformance/apps/go/toolchain.sh
 module=$apps/go
 
 # With an empty cache, minutes would go into vetting the frameworks, and into Gin's MessagePack.

@@ -10,9 +10,10 @@ cd "$(dirname "$0")/../../../.."
 here=tests/conformance/apps/java
 
 # Maven prints colour codes even when it is quiet, and they would hide the first line of a test.
+# Suites run side by side, and Maven does not lock its downloads.
 maven() {
   local said
-  said=$(mvn --batch-mode --quiet -Dmaven.repo.local="$folder/repository" "$@" 2>&1) ||
+  said=$(flock ~/.m2/repository mvn --batch-mode --quiet -Dmaven.repo.local="$folder/repository" "$@" 2>&1) ||
     { echo "$said" >&2 && exit 1; }
 }
 
