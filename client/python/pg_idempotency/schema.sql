@@ -63,7 +63,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = '5ef016c787b15a54c101c2b2e16f5ad74dc6cb2fec6f06c765963031929c6d6d';
+SET LOCAL idempotency_migrate.portable_hash = '0006a0d422c1f2ba91e597767bb39aec14d9f65524da0ba25a3c296be3896bab';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -3476,8 +3476,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_unmark_lost_claim IS
-'Internal: takes back the mark of an earlier idempotency_open with mark_first and this attempt. '
-'Its reply was lost, so no handler has run, and the attempt can claim the key again.';
+'Internal: takes back the mark of an earlier idempotency_open with mark_first and this attempt, '
+'whose reply was lost, so that the attempt can claim the key again.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_attempt_of(request jsonb)
 RETURNS uuid
