@@ -189,6 +189,7 @@ def test_claim_waits_beside_a_trigger_of_the_user(server: Server, level: str) ->
 
 @pytest.mark.parametrize("installed", ["up"], indirect=True)
 def test_claim_waits_beside_a_trigger_on_its_partition(server: Server) -> None:
+    """The keys are fixed, because a random one can fall into another partition."""
     server.session.execute("CREATE DATABASE partitioned")
     conninfo = f"{server.conninfo} dbname=partitioned"
     run("migrations/migrate", "up", conninfo)
@@ -197,14 +198,14 @@ def test_claim_waits_beside_a_trigger_on_its_partition(server: Server) -> None:
         session.execute(SETUP)
         session.execute(opening("first"))
         with server.expecting_wait(False):
-            session.execute(opening())
+            session.execute(opening("second"))
         partition = value(session, "SELECT tableoid::regclass::text FROM idempotency_keys")
         session.execute(
             f"CREATE TRIGGER audit AFTER INSERT ON {partition}"
             " FOR EACH ROW EXECUTE FUNCTION audit()"
         )
         with server.expecting_wait(True):
-            session.execute(opening())
+            session.execute(opening("third"))
 
 
 def test_attempt_whose_claim_a_crash_has_lost_cannot_write(server: Server) -> None:
