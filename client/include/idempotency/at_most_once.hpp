@@ -138,7 +138,7 @@ public:
     /// @param connections must outlive this object
     /// @throws ProgramError if the option key_format or header is not valid
     explicit AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options = {});
-    /// The same for handlers that throw some of their responses.
+    /// Keeps the keys in the database of `connections`, and turns a handler's exception into a response.
     AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options, ResponseOfException response_of);
 
     /// Keeps the keys in the database that `run_statement` reaches. This needs no libpq, so you can link
@@ -146,7 +146,7 @@ public:
     /// @param run_statement is copied, and what it refers to must outlive this object
     /// @throws ProgramError if the function is empty, or the option key_format or header is not valid
     explicit AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options = {});
-    /// The same for handlers that throw some of their responses.
+    /// Keeps the keys where `run_statement` reaches, and turns a handler's exception into a response.
     AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options, ResponseOfException response_of);
 
     /// If the database was gone at the end of a request, a thread is still trying to store that response. The
