@@ -1,16 +1,18 @@
 # The C++ tests. What make check does not run is not a part of "all"; its suite builds it.
-find_package(GTest REQUIRED)
+idempotency_require_library(GTest GTest::gmock gmock)
+idempotency_require_library(GTest GTest::gtest_main gtest_main)
+idempotency_require_library(httplib httplib::httplib cpp-httplib)
 
 # Tests wait for PostgreSQL, not for themselves. Without optimisation they build in half the time.
 add_compile_options(-O0)
 # Several sources are compiled as one, and a fixture can be in a namespace without a name.
-add_compile_options(-Wno-subobject-linkage)
+add_compile_options($<$<CXX_COMPILER_ID:GNU>:-Wno-subobject-linkage>)
 
 # Shared by all of them, with the headers that take longest to read.
 add_library(test_support STATIC support/orders_fixture.cpp support/proxy.cpp support/test_database.cpp)
 target_include_directories(test_support PUBLIC support)
-target_compile_definitions(test_support PUBLIC SOURCE_FOLDER="${CMAKE_CURRENT_SOURCE_DIR}/..")
-target_link_libraries(test_support PUBLIC idempotency PkgConfig::HTTPLIB nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL
+target_compile_definitions(test_support PUBLIC SOURCE_FOLDER="${CMAKE_CURRENT_SOURCE_DIR}/.." BUILD_FOLDER="${CMAKE_BINARY_DIR}")
+target_link_libraries(test_support PUBLIC idempotency httplib::httplib nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL
   OpenSSL::Crypto GTest::gmock Threads::Threads)
 target_precompile_headers(test_support PRIVATE <gtest/gtest.h> <gmock/gmock.h> <httplib.h> <nlohmann/json.hpp> <idempotency/stage.hpp>)
 function(add_test_program name)
@@ -28,7 +30,8 @@ target_link_libraries(unit_tests PRIVATE GTest::gtest_main)
 add_library(hidden_library SHARED integration/hidden_library.cpp)
 set_target_properties(hidden_library PROPERTIES CXX_VISIBILITY_PRESET hidden)
 target_include_directories(hidden_library PRIVATE ../client ../client/include ${CMAKE_BINARY_DIR}/include)
-target_link_libraries(hidden_library PRIVATE PkgConfig::HTTPLIB)
+target_link_libraries(hidden_library PRIVATE httplib::httplib)
+target_link_options(hidden_library PRIVATE $<$<PLATFORM_ID:Darwin>:LINKER:-undefined,dynamic_lookup>)
 
 file(GLOB integration_sources CONFIGURE_DEPENDS integration/*_test.cpp)
 set(boost_sources integration/asio_example_test.cpp integration/at_most_once_beast_test.cpp integration/http_servers_test.cpp)
@@ -70,13 +73,16 @@ add_test_program(extension_anomalies EXCLUDE_FROM_ALL faults/anomalies/extension
 target_link_libraries(extension_anomalies PRIVATE GTest::gtest_main)
 
 # The service for make bench and make check-cost. make test goes without libpqxx.
-pkg_check_modules(PQXX QUIET IMPORTED_TARGET libpqxx)
+find_package(PkgConfig QUIET)
+if(PKG_CONFIG_FOUND)
+  pkg_check_modules(PQXX QUIET IMPORTED_TARGET libpqxx)
+endif()
 if(PQXX_FOUND)
   add_executable(bench_service bench/apps/service.cpp)
   target_compile_options(bench_service PRIVATE $<$<NOT:$<CONFIG:None>>:-O2>)
-  target_link_libraries(bench_service PRIVATE idempotency PkgConfig::HTTPLIB PkgConfig::PQXX nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL OpenSSL::Crypto)
+  target_link_libraries(bench_service PRIVATE idempotency httplib::httplib PkgConfig::PQXX nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL OpenSSL::Crypto)
 endif()
 
 # The service for tests/conformance/stage/run.sh.
 add_executable(stage_service conformance/stage/service.cpp)
-target_link_libraries(stage_service PRIVATE idempotency PkgConfig::HTTPLIB nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL)
+target_link_libraries(stage_service PRIVATE idempotency httplib::httplib nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL)

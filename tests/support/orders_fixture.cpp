@@ -7,20 +7,14 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <filesystem>
 #include <stdexcept>
 #include <utility>
 
 #include "test_database.hpp"
 
-/// It stands one folder above the test program.
-static std::string program() {
-    return std::filesystem::read_symlink("/proc/self/exe").parent_path().parent_path() / "orders_server";
-}
-
 OrdersServer::OrdersServer(const std::string& conninfo, std::vector<std::string> options, int port) {
     const std::string listen = "127.0.0.1:" + std::to_string(port);
-    std::vector<std::string> words{program(), "--conninfo", conninfo, "--listen", listen};
+    std::vector<std::string> words{BUILD_FOLDER "/orders_server", "--conninfo", conninfo, "--listen", listen};
     words.insert(words.end(), options.begin(), options.end());
     std::vector<char*> arguments;
     for (std::string& word : words) {
@@ -28,8 +22,11 @@ OrdersServer::OrdersServer(const std::string& conninfo, std::vector<std::string>
     }
     arguments.push_back(nullptr);
     int ends[2];
-    if (pipe2(ends, O_CLOEXEC) != 0) {
+    if (pipe(ends) != 0) {
         throw std::runtime_error("no pipe");
+    }
+    for (const int end : ends) {
+        fcntl(end, F_SETFD, FD_CLOEXEC);
     }
     pid_ = fork();
     if (pid_ == 0) {
