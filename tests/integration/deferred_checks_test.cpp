@@ -66,7 +66,7 @@ class DeferredChecksOf : public DeferredChecks, public ::testing::WithParamInter
 protected:
     DeferredChecksOf() {
         if (GetParam() == "portable") {
-            const std::string migrate = SOURCE_FOLDER "/migrations/migrate portable '" + database.conninfo() + "'";
+            const std::string migrate = "'" SOURCE_FOLDER "/migrations/migrate' portable '" + database.conninfo() + "'";
             EXPECT_EQ(std::system((migrate + " >/dev/null").c_str()), 0);
         }
     }

@@ -75,7 +75,7 @@ public:
     char folder[20] = "/tmp/silentXXXXXX";
 
 private:
-    int listening = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    int listening = socket(AF_UNIX, SOCK_STREAM, 0);
 };
 
 /// A connection for every request, as an application's own source may have it.
@@ -151,7 +151,7 @@ TEST(ServerRestart, IsSurvivedByThePool) {
     char folder[] = "/tmp/restartXXXXXX";
     ASSERT_NE(mkdtemp(folder), nullptr);
     std::filesystem::permissions(folder, std::filesystem::perms(0755));
-    const std::string cluster = SOURCE_FOLDER "/tests/support/cluster.sh ";
+    const std::string cluster = "'" SOURCE_FOLDER "/tests/support/cluster.sh' ";
     ASSERT_EQ(std::system((cluster + "start " + folder + " >/dev/null").c_str()), 0);
     idempotency::Pool pool("user=postgres dbname=postgres host=" + std::string(folder), 4);
     const auto backend = [&] {

@@ -13,6 +13,15 @@
 
 #include "test_keys.hpp"
 
+/// Later versions of cpp-httplib have another name for this option.
+inline void send_paths_as_they_are(auto& client) {
+    if constexpr (requires { client.set_path_encode(false); }) {
+        client.set_path_encode(false);
+    } else {
+        client.set_url_encode(false);
+    }
+}
+
 class OrdersClient {
 protected:
     using json = nlohmann::json;
@@ -30,7 +39,7 @@ protected:
     [[nodiscard]] httplib::Client client() const {
         httplib::Client made(url_);
         made.set_read_timeout(60, 0);
-        made.set_url_encode(false);
+        send_paths_as_they_are(made);
         return made;
     }
 

@@ -2,6 +2,7 @@
 // Called by the round trip and fault tests.
 #include "proxy.hpp"
 
+#include <fcntl.h>
 #include <poll.h>
 #include <sys/socket.h>
 #include <sys/un.h>
@@ -15,6 +16,18 @@
 #include <utility>
 
 namespace {
+
+/// Keeps the programs that a test starts from inheriting the socket. macOS has no SOCK_CLOEXEC.
+int closed_on_exec(int socket) {
+    fcntl(socket, F_SETFD, FD_CLOEXEC);
+    return socket;
+}
+
+/// Ends the connection even if a program has inherited the socket just before closed_on_exec.
+void disconnect(int socket) {
+    shutdown(socket, SHUT_RDWR);
+    close(socket);
+}
 
 sockaddr_un address_of(const std::string& path) {
     sockaddr_un address{};
@@ -72,7 +85,7 @@ Proxy::Proxy(const std::string& conninfo) {
     lead_to(conninfo);
     conninfo_ = conninfo;
     conninfo_.replace(conninfo_.find(host), host.size(), name);
-    listening_ = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    listening_ = closed_on_exec(socket(AF_UNIX, SOCK_STREAM, 0));
     const sockaddr_un address = address_of(name + "/.s.PGSQL.5432");
     if (bind(listening_, reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0 ||
         listen(listening_, 64) != 0) {
@@ -106,19 +119,25 @@ void Proxy::cut_at(Direction direction, int message) {
 }
 
 void Proxy::accept_connections() {
-    for (int client = 0; (client = accept4(listening_, nullptr, nullptr, SOCK_CLOEXEC)) >= 0;) {
+    while (!ending_) {
+        // Only on Linux does the destructor's shutdown end this wait.
+        pollfd waiting{listening_, POLLIN, 0};
+        const int client = poll(&waiting, 1, 100) > 0 ? closed_on_exec(accept(listening_, nullptr, nullptr)) : -1;
+        if (client < 0) {
+            continue;
+        }
         std::erase_if(serving_, [](const auto& one) {
             return one.wait_for(std::chrono::seconds(0)) != std::future_status::timeout;
         });
         serving_.push_back(std::async(std::launch::async, [this, client] {
             serve(client);
-            close(client);
+            disconnect(client);
         }));
     }
 }
 
 void Proxy::serve(int client) {
-    const int server = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    const int server = closed_on_exec(socket(AF_UNIX, SOCK_STREAM, 0));
     const sockaddr_un address = address_of(server_socket());
     if (connect(server, reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0) {
         close(server);
@@ -156,5 +175,5 @@ void Proxy::serve(int client) {
             open = forward(server, client, from_server, to_client_left_);
         }
     }
-    close(server);
+    disconnect(server);
 }

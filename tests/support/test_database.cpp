@@ -42,9 +42,9 @@ void prepare_template() {
     on_server("DROP DATABASE IF EXISTS idempotency_test_template");
     on_server("CREATE DATABASE idempotency_test_template");
     const std::string conninfo = "'" + with_database("idempotency_test_template") + "'";
-    run_program(SOURCE_FOLDER "/migrations/migrate up " + conninfo + " >/dev/null");
+    run_program("'" SOURCE_FOLDER "/migrations/migrate' up " + conninfo + " >/dev/null");
     run_program("psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname " + conninfo +
-                " --file " SOURCE_FOLDER "/client/examples/orders/schema.sql");
+                " --file '" SOURCE_FOLDER "/client/examples/orders/schema.sql'");
     on_server("ALTER DATABASE idempotency_test_template IS_TEMPLATE true");
 }
 

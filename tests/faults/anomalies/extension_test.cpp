@@ -90,11 +90,12 @@ const std::vector<Kind> kinds{{"allocation", "53200"},
 class ExtensionTest : public ::testing::TestWithParam<Script> {
 protected:
     ExtensionTest() {
-        const std::string migrate = SOURCE_FOLDER "/migrations/migrate up '" + conninfo + "'";
+        const std::string migrate = "'" SOURCE_FOLDER "/migrations/migrate' up '" + conninfo + "'";
         principal = observer.run("INSERT INTO principals (id) VALUES (gen_random_uuid()) RETURNING id").value;
         expect_success(observer.run("CREATE TABLE IF NOT EXISTS effects (note text)"));
         if (script.partitioned) {
-            EXPECT_EQ(std::system((migrate + " " SOURCE_FOLDER "/migrations/partitioned >/dev/null 2>&1").c_str()), 0);
+            EXPECT_EQ(std::system((migrate + " '" SOURCE_FOLDER "/migrations/partitioned' >/dev/null 2>&1").c_str()),
+                      0);
         }
         expect_success(observer.run(filled(script.setup)));
     }
