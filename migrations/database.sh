@@ -55,7 +55,7 @@ run() { # TITLE
     [ "$tries" != 1 ] || echo "migrate: another transaction uses the table, so $1 tries again until that one ends" >&2
     sleep 1
   done
-  kill "$teller"
+  { kill "$teller" && wait "$teller"; } 2>/dev/null || true # bash 3.2 would print "Terminated"
   sed -E '/^LOCATION: /d; s/(ERROR|NOTICE|WARNING|FATAL):  [0-9A-Z]{5}: /\1:  /' "$said" >&2
   rm -f "$said"
   return "$status"

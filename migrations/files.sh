@@ -63,11 +63,17 @@ lock() { # FOLDER
   [ "$added" -gt 0 ] || echo "every migration is locked already"
 }
 
+# The name comes first, to sort by it. A slash follows, because a name cannot contain one.
+files_with_folder() { # FOLDER
+  local file
+  files "$1" | while IFS= read -r file; do echo "$file/$1"; done
+}
+
 lint() { # FOLDER
   local folder file number expected=1 name part
-  while read -r number folder file; do
+  while IFS=/ read -r file folder; do
     [[ $file =~ ^[0-9]{5}_[a-z0-9_]+\.sql$ ]] || fail "$file: the name must be five digits, an underscore and a name in lower case"
-    number=$((10#$number))
+    number=$(number_of "$file")
     [ "$number" -ge "$expected" ] || fail "$file: the number $number is used twice"
     [ "$number" -eq "$expected" ] || fail "$file: the number $expected is missing before it"
     expected=$((expected + 1))
@@ -79,7 +85,7 @@ lint() { # FOLDER
       fail "$file: every migration runs in a transaction; take out '-- +goose NO TRANSACTION'"
     fi
     check_lock "$folder" "$file"
-  done < <(folders "$1" | while read -r folder; do files "$folder" | sed -E "s|^([0-9]*)|\1 $folder \1|"; done | sort)
+  done < <(folders "$1" | while read -r folder; do files_with_folder "$folder"; done | sort)
   [ "$expected" -gt 1 ] || fail "no migration in $1"
   while read -r folder; do
     while read -r _ name; do
