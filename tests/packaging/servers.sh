@@ -53,7 +53,7 @@ esac
 
 test_that "PostgreSQL $version is installed" "install_$version"
 [ "$failed" = 0 ] || exit 0
-# The server of conda-forge looks for extensions in its own prefix, even if cluster.sh starts a copy of it.
+# Before PostgreSQL 18, the server of conda-forge takes extensions only from its own prefix.
 test_that "the extension builds for PostgreSQL $version" "with_$version" 'make extension WERROR=1 && make -C extension install'
 [ "$failed" = 0 ] || exit 0
 for suite in "${suites[@]}"; do

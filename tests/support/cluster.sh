@@ -29,21 +29,59 @@ else
   as_user() { "$@"; }
 fi
 
-# A copied installation: the server finds its other folders relative to the program's real path, so the extension is seen
-# by this copy only.
-install_copy() {
-  local pg_config=${PG_CONFIG:-pg_config} bin share library folder
-  bin=$("$pg_config" --bindir) share=$("$pg_config" --sharedir) library=$("$pg_config" --pkglibdir)
-  for folder in "$bin" "$share" "$library"; do
-    mkdir -p "$dir/root$folder"
-    # The bitcode is most of the files, and only lets the JIT compiler inline.
-    tar --create --dereference --exclude=./bitcode --directory="$folder" . | tar --extract --directory="$dir/root$folder"
-  done
-  make -s -C "$(dirname "$0")/../../extension" PG_CONFIG="$pg_config" DESTDIR="$dir/root" install >/dev/null
-  printf '%s\n' "$dir/root$bin" >"$dir/bindir"
+# Gives DIR/root a link to each file. If the server's user cannot follow the links, the files are copied.
+mirror() { # FOLDER FILE...
+  mkdir -p "$dir/root$1"
+  if as_user test -r "$2"; then ln -s "${@:2}" "$dir/root$1"; else cp -RL "${@:2}" "$dir/root$1"; fi
 }
 
-new_data() { as_user "$bin/initdb" --pgdata="$dir/data" --username=postgres --auth=trust --encoding=UTF8 --locale=C.UTF-8 --no-sync; }
+# A private installation in DIR/root: the server finds its other folders relative to the program's real path, so the
+# extension is seen by this server only. Therefore the programs that start a server are copied, and the rest is linked.
+mirror_installation() {
+  local program
+  mirror "$share" "$share"/*
+  rm -rf "$dir/root$share/extension"
+  mirror "$share/extension" "$share"/extension/*
+  mirror "$library" "$library"/*
+  rm -f "$dir/root$share"/extension/pg_idempotency[.-]* "$dir/root$library"/pg_idempotency.*
+  mirror "$bin" "$bin"/pg* "$bin/psql"
+  for program in initdb pg_config pg_ctl postgres; do
+    rm -f "$dir/root$bin/$program"
+    [ ! -e "$bin/$program" ] || cp "$bin/$program" "$dir/root$bin"
+  done
+}
+
+# Some servers, such as that of conda-forge, keep to their own folders when they are copied.
+copy_works() {
+  local copy=$dir/root$bin
+  "$copy/postgres" --version >/dev/null 2>&1 && [[ ! -e $copy/pg_config || $("$copy/pg_config" --sharedir) == "$dir"/* ]]
+}
+
+# Makes the extension visible to the new server alone. Sets $bin, and adds to $options.
+install_extension() {
+  local pg_config=${PG_CONFIG:-pg_config} extension share library module
+  extension=$(dirname "$0")/../../extension
+  bin=$("$pg_config" --bindir) share=$("$pg_config" --sharedir) library=$("$pg_config" --pkglibdir)
+  mirror_installation
+  make -s -C "$extension" PG_CONFIG="$pg_config" DESTDIR="$dir/root" install >/dev/null
+  module=$(basename "$dir/root$library"/pg_idempotency.*)
+  if copy_works; then
+    bin=$dir/root$bin
+  elif grep -q extension_control_path "$share/postgresql.conf.sample"; then # since PostgreSQL 18
+    options+=" -c extension_control_path='$dir/root$share' -c dynamic_library_path='$dir/root$library'"
+  elif ! cmp -s "$extension/$module" "$library/$module"; then
+    echo "cluster: this server takes extensions only from $share. Use PostgreSQL 18 or later, or run: make -C extension install" >&2
+    exit 1
+  fi
+  [ ! -e "$share/extension/pg_cron.control" ] || options="-c shared_preload_libraries=pg_cron -c cron.use_background_workers=on $options"
+  printf '%s\n' "$bin" >"$dir/bindir"
+}
+
+new_data() {
+  local locale=C.UTF-8
+  [ "$(uname -s)" != Darwin ] || locale=C # older versions of macOS lack C.UTF-8
+  as_user "$bin/initdb" --pgdata="$dir/data" --username=postgres --auth=trust --encoding=UTF8 --locale="$locale" --no-sync
+}
 
 copied_data() {
   as_user "$bin/pg_basebackup" --pgdata="$dir/data" --host="$primary" --port=5432 --username=postgres --write-recovery-conf --checkpoint=fast --no-sync
@@ -52,7 +90,7 @@ copied_data() {
 start() { # new_data|copied_data [-c NAME=VALUE ...]
   local data=$1
   shift
-  local pg_config=${PG_CONFIG:-pg_config} bin options='-c listen_addresses= -c fsync=off -c max_connections=200' setting
+  local bin options='-c listen_addresses= -c fsync=off -c max_connections=200' setting
   while [ $# -gt 0 ]; do
     if [ "$1" != -c ] || [ $# -lt 2 ] || [[ $2 != *=* ]]; then usage; fi
     setting=$2
@@ -71,13 +109,9 @@ start() { # new_data|copied_data [-c NAME=VALUE ...]
     echo "cluster: $dir is too long for a socket's path or holds a space; name another folder" >&2
     exit 2
   fi
-  install_copy
-  bin=$(cat "$dir/bindir")
-  if [ -e "$dir/root$("$pg_config" --pkglibdir)/pg_cron.so" ]; then
-    options="-c shared_preload_libraries=pg_cron -c cron.use_background_workers=on $options"
-  fi
+  install_extension
   chmod 755 "$dir"
-  chown -R "$user" "$dir"
+  chown -hR "$user" "$dir"
   "$data" >"$dir/initdb.log" 2>&1 || { cat "$dir/initdb.log" >&2; exit 1; }
   as_user "$bin/pg_ctl" --pgdata="$dir/data" --log="$dir/log" --options="-c unix_socket_directories=$dir $options" --wait start \
     >/dev/null </dev/null || { cat "$dir/log" >&2; exit 1; }
