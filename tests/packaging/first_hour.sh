@@ -87,7 +87,7 @@ tests/support/chroot.sh run "$machine" 'su dev --login --command "bash ~/type"' 
 image() {
   {
     printf '%s\n' 'set -e' 'export PG_MAJOR=$(ls /usr/lib/postgresql) POSTGRES_USER=postgres POSTGRES_DB=image' 'mkdir /docker-entrypoint-initdb.d' \
-      'cp -r /home/dev/pg_idempotency /tmp/source'
+      'cd /home/dev/pg_idempotency && mkdir /tmp/source' 'cp -r --parents $(sed -n "s/^!//p" .dockerignore) /tmp/source'
     awk '/^RUN / { sub(/^RUN /, ""); run = 1 } run' Dockerfile
     printf '%s\n' 'pg_ctlcluster -o "-c listen_addresses=" "$PG_MAJOR" main start' 'cd /' 'runuser -u postgres createdb image' \
       'runuser -u postgres /docker-entrypoint-initdb.d/idempotency.sh' "runuser -u postgres -- psql image -c 'SELECT idempotency_version()'"
