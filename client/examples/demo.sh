@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 build=${BUILD:-build}
+PATH=$PATH:$("${PG_CONFIG:-pg_config}" --bindir) # for psql
 work=$(mktemp -d)
 cluster=$work/pg
 server_pid=
@@ -27,8 +28,14 @@ conninfo=$(tests/support/cluster.sh start "$cluster")
 progress "applying the migrations and the example's tables"
 migrations/migrate up "$conninfo" >/dev/null
 psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file client/examples/orders/schema.sql
-progress "scheduling the cleanup with pg_cron"
-psql --no-psqlrc --quiet --dbname "$conninfo" --command 'CREATE EXTENSION pg_cron' --command 'SELECT idempotency_schedule_cleanup()' >/dev/null
+sql() { psql --no-psqlrc --quiet --tuples-only --no-align --dbname "$conninfo" --command "$1"; }
+if [[ $(sql 'SHOW shared_preload_libraries') == *pg_cron* ]]; then
+  progress "scheduling the cleanup with pg_cron"
+  sql 'CREATE EXTENSION pg_cron; SELECT idempotency_schedule_cleanup()' >/dev/null
+else
+  progress "running the cleanup now, because this server has no pg_cron to schedule it"
+  PGOPTIONS='-c client_min_messages=warning' sql 'CALL idempotency_cleanup()' >/dev/null
+fi
 start_orders_server() { # OPTION...: sets $server_pid and $url
   "$build/orders_server" --conninfo "$conninfo" --demo "$@" >"$work/orders.out" 2>"$work/orders.log" &
   server_pid=$!
@@ -51,7 +58,7 @@ start_orders_server --listen 127.0.0.1:0 --shop client/examples/orders/shop.html
 cat <<TEXT
 
 Now pay twice: open $url in a browser. Ctrl+C ends it.
-If the browser is on another machine, run this there first: ssh -L ${url##*:}:127.0.0.1:${url##*:} $(hostname)
+If the browser is on another machine, run this there first: ssh -L ${url##*:}:127.0.0.1:${url##*:} $HOSTNAME
 The tables: psql '$conninfo'
 TEXT
 wait "$server_pid"

@@ -16,8 +16,8 @@ run_tests() { # regress/pg_regress|isolation/pg_isolation_regress OPTION|TEST...
 # Everything but what is about the extension's own ways.
 run_shared_tests() { # TEST...
   local own='^(setup|extension|altered_table|table_owner|partitions|rest_of_message)$'
-  mapfile -t regress < <(printf '%s\n' "${regress[@]}" | grep -vE "$own")
-  mapfile -t isolation < <(printf '%s\n' "${isolation[@]}" | grep -vE "$own")
+  read -ra regress <<<"$(printf '%s\n' "${regress[@]}" | grep -vE "$own" | xargs)"
+  read -ra isolation <<<"$(printf '%s\n' "${isolation[@]}" | grep -vE "$own" | xargs)"
   add_helpers
   run_tests regress/pg_regress --use-existing "${regress[@]}" "$@"
   run_tests isolation/pg_isolation_regress --use-existing "${isolation[@]}"
@@ -66,7 +66,7 @@ case $suite in
     [ "$(sql postgres 'SHOW server_version_num')" -ge 190000 ] || sql postgres 'ALTER DATABASE portable SET standard_conforming_strings = off'
     migrations/migrate portable dbname=portable >/dev/null
     new_database released
-    sed -s '/+goose Down/,$d' migrations/0000[12]_*.sql | cat - tests/released/1.2/portable.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released
+    awk 'FNR == 1 { up = 1 } /\+goose Down/ { up = 0 } up' migrations/0000[12]_*.sql | cat - tests/released/1.2/portable.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released
     test_that both_installations_store_the_same_statuses store_the_same_statuses
     test_that json_is_stored_as_the_server_reads_it /usr/bin/python3 tests/regress/random_json.py "${@:2}"
     test_that deferred_constraints_are_checked_as_by_a_commit /usr/bin/python3 tests/regress/random_deferred.py "${@:2}"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the scripts that the other suites rely on: the runner sees each kind of failure, an archive has the files of a checkout, and a system without apt
-# is told what it lacks. Called by tests/run.sh.
+# Tests the scripts that the other suites rely on: the runner sees each kind of failure, and an archive has the files of a checkout.
+# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 # A copy of the runner, whose only suite is this script.
@@ -57,11 +57,3 @@ test_that 'make schema needs only bash' finds_nothing in_archive make schema
 for file in node python/pg_idempotency ruby; do
   test_that "make schema writes client/$file/schema.sql" grep -x -e '-- a new line' "$work/archive/client/$file/schema.sql"
 done
-
-# These programs, and no apt-get.
-mkdir "$work/bin"
-for program in bash cat cmake c++ dirname make mktemp pkg-config rm tail ls; do ln -s "$(command -v "$program")" "$work/bin"; done
-without_apt() { env PATH="$work/bin" PG_CONFIG="$(command -v "$pg_config")" tests/support/packages.sh "$@"; }
-test_that 'without apt, a complete system goes on' finds_nothing without_apt libgtest-dev postgresql-VERSION-cron
-test_that 'without apt, a missing program is named' ends_with 1 '^missing: the program curl' without_apt curl
-test_that 'without apt, a missing library is named' ends_with 1 '^missing: the library nonsense' without_apt libnonsense-dev

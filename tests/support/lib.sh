@@ -4,7 +4,8 @@
 
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-build=$(realpath -m "${BUILD:-build}")
+build=${BUILD:-build}
+[[ $build == /* ]] || build=$(pwd -P)/$build
 pg_config=${PG_CONFIG:-pg_config}
 apps=tests/conformance/apps
 python_apps=client/python:$apps/common:$apps/django:$apps/flask:$apps/fastapi # for PYTHONPATH
@@ -21,7 +22,8 @@ finish() {
   for cluster in "$work"/*/bindir; do
     [ ! -e "$cluster" ] || tests/support/cluster.sh stop "${cluster%/bindir}" || not_ok 'no crash in the server log'
   done
-  rm -rf --one-file-system "$work"
+  # The chroot of a suite may still have a mount. Only root can make one, and only on Linux.
+  if [ "$EUID" = 0 ] && [[ $OSTYPE == linux* ]]; then rm -rf --one-file-system "$work"; else rm -rf "$work"; fi
   exit "$failed"
 }
 trap finish EXIT
@@ -83,10 +85,12 @@ PYTHON
 }
 start_http_server() { # COMMAND...: sets $server and $url
   : >"$work/server"
-  setsid "$@" >"$work/server" 2>&1 &
+  set -m # a process group of its own, so that a test can kill the server with all of its workers
+  "$@" >"$work/server" 2>&1 </dev/null &
   server=$!
+  set +m
   # The line that says where it listens is the event to wait for.
-  until url=$(grep --max-count=1 --only-matching --ignore-case --extended-regexp 'listening (on|at:) http://[^ ]+' "$work/server"); do
+  until url=$(grep -m 1 -oiE 'listening (on|at:) http://[^ ]+' "$work/server"); do
     kill -0 "$server" || { cat "$work/server" && exit 1; }
     sleep 0.05
   done
@@ -94,7 +98,7 @@ start_http_server() { # COMMAND...: sets $server and $url
 }
 # Puma on Ruby 3.3 can deadlock in a graceful stop, while it closes its own pipes.
 stop_service() { # PID
-  if grep -q ^puma "/proc/$1/cmdline"; then kill -KILL "$1"; else kill "$1"; fi
+  if grep -qs ^puma "/proc/$1/cmdline"; then kill -KILL "$1"; else kill "$1"; fi
   wait "$1" || true
 }
 new_database() { # NAME [FOLDER...]: with the tables of these migrations; without a folder, those of migrations/
@@ -160,7 +164,7 @@ install_node_services() {
   ln -sfn "$modules" "$work/node_modules"
   cp -r "$apps" "$work/apps"
   mkdir -p "$package"
-  tar --extract --file="$work/$archive" --directory="$package" --strip-components=1
+  tar -xf "$work/$archive" -C "$package" --strip-components=1
 }
 # Waits for an event. The time limit of the suite ends a wait that is in vain.
 becomes() { # EXPECTED DATABASE-OR-CONNINFO STATEMENT...

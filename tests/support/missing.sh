@@ -1,43 +1,92 @@
-#!/usr/bin/env bash
-# For systems without apt: looks for the programs and libraries that these Debian packages stand for, and names each one that is not there.
-# Called by packages.sh. The exit status is 1 if something is missing.
-set -euo pipefail
+# Looks for the programs and libraries that Debian's packages stand for, wherever they came from. Sourced by packages.sh.
+# shellcheck shell=bash
 
-pg_config=${PG_CONFIG:-pg_config}
-status=0
-need() { # NAME COMMAND...
-  "${@:2}" >/dev/null 2>&1 || { echo "missing: $1 (in Debian: $package)" >&2 && status=1; }
+oldest_cmake=3.25
+oldest_postgresql=15
+
+# Compares the first two numbers of a text such as "cmake version 3.22.1".
+is_at_least() { # VERSION TEXT
+  awk -v wanted="$1" 'match($0, /[0-9]+(\.[0-9]+)?/) {
+      split(wanted, least, "."); split(substr($0, RSTART, RLENGTH), found, ".")
+      enough = found[1] * 1000 + found[2] >= least[1] * 1000 + least[2]
+      exit
+    }
+    END { exit !enough }' <<<"$2"
 }
-program() { need "the program $1" command -v "$1"; }
-library() { need "the library $1 with its headers" pkg-config --exists "$1"; }
-python_module() { need "the Python module $1" python3 -c "import $1"; }
-has_header() { "${CXX:-c++}" -E -x c++ - <<<"#include <$1>"; }
-server_has() { [ -e "$("$pg_config" "$1")/$2" ]; } # OPTION-OF-PG_CONFIG FILE
-server_file() { need "$1" server_has "${@:2}"; }   # NAME OPTION-OF-PG_CONFIG FILE
 
-for package in "$@"; do
+need() { "${@:2}" >/dev/null 2>&1 || echo "$package $1"; } # WHAT COMMAND...
+from_debian() { [ "$(dpkg-query --show --showformat='${db:Status-Status}' "$package")" = installed ]; }
+
+has_cmake() { is_at_least "$oldest_cmake" "$(cmake --version)"; }
+has_compiler() { "${CXX:-c++}" -std=c++20 -E -x c++ - <<<$'#if __cplusplus < 202002\n#error\n#endif'; }
+# PGXS builds the extension with the compiler that has built the server.
+has_compiler_of_server() {
+  local command
+  command=$("$pg_config" --cc) || return 0
+  command -v "${command%% *}"
+}
+has_compilers() { has_compiler && has_compiler_of_server; }
+has_header() { from_debian || "${CXX:-c++}" -E -x c++ - <<<"#include <$1>"; }
+
+has_server_file() { # OPTION-OF-PG_CONFIG FILE
+  is_at_least "$oldest_postgresql" "$("$pg_config" --version)" && [ -e "$("$pg_config" "$1")/$2" ]
+}
+has_psql() { command -v psql || has_server_file --bindir psql; }
+
+has_cmake_package() { # NAME
+  printf '%s\n' 'cmake_minimum_required(VERSION 3.20)' 'project(probe CXX)' 'include("${CLIENT}/homebrew.cmake")' \
+    "find_package($1 REQUIRED)" >"$work/CMakeLists.txt"
+  cmake -S "$work" -B "$work/probe" -DCLIENT="$(cd "$(dirname "$0")/../../client" && pwd)"
+}
+has_library() { from_debian || pkg-config --exists "$1" || has_cmake_package "$2"; }
+library() { need "the library ${3:-$1} with its headers" has_library "$1" "$2"; } # MODULE-OF-PKG-CONFIG CMAKE-PACKAGE [NAME]
+
+# For the packages of make check we can only guess from the name, so where dpkg is, it decides.
+has_other_package() {
+  local name
+  # A program may come from elsewhere: the nodejs of NodeSource has npm in it.
+  ! command -v "$package" || return 0
+  if command -v dpkg-query; then
+    from_debian
+    return
+  fi
   case $package in
-    g++ | build-essential) program "${CXX:-c++}" ;;
-    postgresql-client) program psql ;;
-    postgresql-VERSION) server_file "a PostgreSQL server that $pg_config describes" --bindir initdb ;;
-    postgresql-server-dev-VERSION) server_file 'the headers of that server' --includedir-server postgres.h ;;
-    postgresql-VERSION-cron) server_file 'the extension pg_cron' --sharedir extension/pg_cron.control ;;
-    libboost-dev) need 'the headers of Boost' has_header boost/version.hpp ;;
-    libcli11-dev) library CLI11 ;;
-    libpistache-dev) library libpistache ;;
-    libpq-dev) library libpq ;;
-    libssl-dev) library libcrypto ;;
-    nlohmann-json3-dev) library nlohmann_json ;;
-    prometheus-cpp-dev) library prometheus-cpp-core ;;
-    lib*-dev) name=${package#lib} && library "${name%-dev}" ;;
-    python3-python-multipart) python_module multipart ;;
-    python3-djangorestframework) python_module rest_framework ;;
-    python3-*) name=${package#python3-} && python_module "${name//-/_}" ;;
-    ruby-*) need "the gem ${package#ruby-}" gem list --installed --exact "${package#ruby-}" ;;
-    graphviz) program dot ;;
-    nodejs) program node ;;
-    *) program "$package" ;;
+    build-essential) has_compiler ;;
+    graphviz) command -v dot ;;
+    nodejs) command -v node ;;
+    libpistache-dev) pkg-config --exists libpistache ;;
+    lib*-dev) name=${package%-dev} && { pkg-config --exists "$name" || pkg-config --exists "${name#lib}"; } ;;
+    python3-python-multipart) python3 -c 'import multipart' ;;
+    python3-djangorestframework) python3 -c 'import rest_framework' ;;
+    python3-*) name=${package#python3-} && python3 -c "import ${name//-/_}" ;;
+    ruby-*) gem list --installed --exact "${package#ruby-}" ;;
+    *) false ;;
   esac
-done
-[ "$status" = 0 ] || echo 'This system has no apt-get. Install these with its own package manager, and run the command again.' >&2
-exit "$status"
+}
+
+# Prints a line for each package that is missing or too old: its name, a space, and what is needed.
+find_missing() { # PACKAGE...
+  local package
+  for package in "$@"; do
+    case $package in
+      cmake) need "CMake $oldest_cmake or later" has_cmake ;;
+      g++) need 'a compiler for C++20, and the one that pg_config --cc names' has_compilers ;;
+      coreutils) need 'the program timeout' command -v timeout ;;
+      postgresql-VERSION) need "a server of PostgreSQL $oldest_postgresql or later" has_server_file --bindir initdb ;;
+      postgresql-server-dev-VERSION) need "the headers of PostgreSQL's server" has_server_file --includedir-server postgres.h ;;
+      postgresql-VERSION-cron) need 'the extension pg_cron' has_server_file --sharedir extension/pg_cron.control ;;
+      postgresql-client) need 'the program psql' has_psql ;;
+      libboost-dev) need 'the headers of Boost' has_header boost/version.hpp ;;
+      libcli11-dev) library CLI11 CLI11 ;;
+      libcpp-httplib-dev) library cpp-httplib httplib ;;
+      libgmock-dev) library gmock GTest GoogleMock ;;
+      libgtest-dev) library gtest GTest GoogleTest ;;
+      libpq-dev) library libpq PostgreSQL ;;
+      libssl-dev) library libcrypto OpenSSL OpenSSL ;;
+      libyaml-cpp-dev) library yaml-cpp yaml-cpp ;;
+      nlohmann-json3-dev) library nlohmann_json nlohmann_json ;;
+      prometheus-cpp-dev) library prometheus-cpp-core prometheus-cpp prometheus-cpp ;;
+      *) need "$package" has_other_package ;;
+    esac
+  done
+}

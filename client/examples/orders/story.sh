@@ -25,7 +25,7 @@ new_key() {
   local random
   random=$(od -An -N10 -tx1 /dev/urandom | tr -d ' \n')
   local time
-  time=$(printf '%012x' "$(date +%s%3N)")
+  time=$(printf '%012x' "$(date +%s)000")
   printf '%s-%s-7%s-%x%s-%s\n' "${time:0:8}" "${time:8:4}" "${random:0:3}" $((0x8 | (0x${random:3:1} & 3))) "${random:4:3}" "${random:7:12}"
 }
 
