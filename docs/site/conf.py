@@ -1,6 +1,7 @@
 # How Sphinx makes the site of the pages.
 # Read by sphinx-build, called by docs/site/build.sh from a folder that holds README, pages and the Doxygen output.
 import os
+import pathlib
 import re
 
 from pygments.lexers.sql import PsqlRegexLexer
@@ -41,6 +42,14 @@ def source_links(app, page, source):
         return f"`{match[1].strip('`')}`" if os.path.isdir(target) else match[0]
 
     source[0] = re.sub(r"(?<!!)\[([^\[\]]+)\]\(([^)#:\s]+)\)", replaced, source[0])
+
+    # MyST knows only the anchors of headings, so a link to an <a id> is written as HTML.
+    def to_anchor(match):
+        target = pathlib.Path(folder, match[2] + ".md")
+        is_explicit = target.is_file() and f'<a id="{match[3]}">' in target.read_text(encoding="utf-8")
+        return f'<a href="{match[2]}.html#{match[3]}">{match[1]}</a>' if is_explicit else match[0]
+
+    source[0] = re.sub(r"\[([^\[\]]+)\]\(([^)#:\s]+)\.md#([\w-]+)\)", to_anchor, source[0])
     # The README of a package cannot link to the manual, because npm and PyPI show it alone. The site can.
     if page.startswith("client/"):
         source[0] = re.sub(r"(?<!\[)`(docs/[\w/-]+\.md)`", r"[\1](../../\1)", source[0])
