@@ -55,6 +55,19 @@ def source_links(app, page, source):
         source[0] = re.sub(r"(?<!\[)`(docs/[\w/-]+\.md)`", r"[\1](../../\1)", source[0])
 
 
+# Debian 12 ships the script of the theme unbundled. Its import fails in a plain script, and a module does not load from file://.
+# The imported file defines the same name as a global, so it can take the place of the import. A bundled script stays as it is.
+def bundle_theme_script(app, error):
+    if error:
+        return
+    script = pathlib.Path(app.outdir, "_static/scripts/furo.js")
+    bundled = re.sub(r'(?m)^import Gumshoe from "(.+)";$', lambda match: (script.parent / match[1]).read_text(encoding="utf-8"), script.read_text(encoding="utf-8"))
+    script.write_text(bundled, encoding="utf-8")
+
+
 def setup(app):
     app.add_lexer("sql", PsqlRegexLexer)  # it also knows the commands of psql
     app.connect("source-read", source_links)
+    app.connect("build-finished", bundle_theme_script)
+    # The search fetches each result for its excerpt, which a browser refuses from file://.
+    app.add_js_file(None, body='if (location.protocol === "file:") DOCUMENTATION_OPTIONS.SHOW_SEARCH_SUMMARY = false;')
