@@ -23,6 +23,9 @@ extensions = ["myst_parser", "breathe"]
 myst_heading_anchors = 3
 smartquotes = False  # a double hyphen stays one
 highlight_language = "none"
+# The styles that the theme chooses have colours with a contrast of only 3.
+pygments_style = "default"
+pygments_dark_style = "github-dark"
 
 breathe_projects = {"cpp": os.environ["DOXYGEN_OUTPUT"] + "/xml"}
 breathe_default_project = "cpp"
