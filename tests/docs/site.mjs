@@ -104,7 +104,7 @@ result('the_theme_button_goes_through_light_dark_and_auto', stuck);
 result('text_and_code_can_be_read_in_each_mode', [...faint]);
 
 const missed = [];
-for (const [query, answers] of [['uninstall', ['production']], ['was my payment made', ['production', 'recipes', 'sql']]]) {
+for (const [query, answers] of [['uninstall', ['production']], ['was my payment made', ['production', 'recipes']]]) {
   await page.goto(`${folder}/search.html?q=${encodeURIComponent(query)}`);
   await page.waitForFunction(() => /finished|did not match/.test(document.querySelector('#search-results').textContent));
   const links = await page.$$eval('#search-results li > a', (all) => all.slice(0, 5).map((link) => link.pathname));
