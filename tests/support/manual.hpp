@@ -8,7 +8,7 @@
 /// @return what manual.py prints for a command such as "example row-level-security"
 /// @throws std::runtime_error if the command fails
 inline std::string read_manual(const std::string& command) {
-    std::FILE* const output = popen(("'" SOURCE_FOLDER "/tests/support/manual.py' " + command).c_str(), "r");
+    std::FILE* const output = popen(("python3 '" SOURCE_FOLDER "/tests/support/manual.py' " + command).c_str(), "r");
     if (output == nullptr) {
         throw std::runtime_error("cannot start manual.py");
     }
