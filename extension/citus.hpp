@@ -1,5 +1,5 @@
 // What this server knows of rows that Citus keeps on its workers.
-// Used by key_table, mark, effect and rest_of_message.
+// Used by key_table, mark, effect and write_after_rollback.
 //
 // A write on a worker gives the transaction no id here, and a wait on a worker ignores the lock_timeout
 // of this session.

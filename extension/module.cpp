@@ -2,8 +2,8 @@
 #include "pg/server.hpp"
 #include "citus.hpp"
 #include "deferred.hpp"
-#include "http/lone_claim.hpp"
-#include "http/rest_of_message.hpp"
+#include "http/async_claim.hpp"
+#include "http/write_after_rollback.hpp"
 #include "settings.hpp"
 #include "started_keys.hpp"
 
@@ -14,8 +14,8 @@ PG_MODULE_MAGIC;
 void _PG_init(void) {
     idempotency::settings::define();
     idempotency::started_keys::watch_transactions();
-    idempotency::rest_of_message::watch_transactions();
-    idempotency::lone_claim::watch_transactions();
+    idempotency::write_after_rollback::watch_transactions();
+    idempotency::async_claim::watch_transactions();
     idempotency::deferred::watch_transactions();
     idempotency::citus::watch_transactions();
 }

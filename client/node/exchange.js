@@ -1,7 +1,7 @@
 'use strict';
 // One request: finds its user and its key, and runs it until it has its one response.
 const { Context } = require('./exchange/context.js');
-const { ExcludedSteps } = require('./exchange/excluded_steps.js');
+const { ExcludedSteps } = require('./internal/excluded_steps.js');
 const { Handler, isOurFailure } = require('./exchange/handler.js');
 const { KeyedRequest } = require('./exchange/keyed_transaction.js');
 const { OwnCommitsRequest } = require('./exchange/own_commits.js');
@@ -16,7 +16,7 @@ const { respondWithoutKey } = require('./exchange/unkeyed.js');
 const { endBody, fingerprintsOf, hasStream, snapshotOf } = require('./http/body.js');
 const { isByScript, keysInForm, readable } = require('./http/form.js');
 const { hideAbort } = require('./internal/hang_up.js');
-const { isWrite, meet } = require('./internal/missed.js');
+const { isWrite, meet } = require('./internal/unprotected_writes.js');
 const { isSeenInPart } = require('./internal/partial_body.js');
 const { ContentTooLarge } = require('./http/spool.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
@@ -39,7 +39,7 @@ const { andThen } = require('./waiting.js');
  * @property {Options} options with the name of the header in lower case
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
  * @property {boolean} hasRuleFunction whether the option routes is a function
- * @property {import('./internal/advice.js').Advice} advice for the framework of the adapter
+ * @property {import('./internal/unprotected_writes_advice.js').Advice} advice for the framework of the adapter
  * @property {boolean} [hasGuards] whether the framework authenticates inside of a route, before us
  * @property {boolean} asksWithoutKey whether principal() is called for each request that writes
  * @property {import('./transaction/pool.js').Database} database

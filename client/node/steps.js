@@ -4,7 +4,7 @@
 const { Context } = require('./exchange/context.js');
 const { responseOfServer, unavailable } = require('./exchange/responses.js');
 const { requestOf } = require('./http/web_request.js');
-const { asProtector } = require('./internal/missed.js');
+const { asProtector } = require('./internal/unprotected_writes.js');
 const { printable } = require('./log.js');
 const { Unavailable } = require('./retry.js');
 

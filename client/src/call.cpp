@@ -4,11 +4,11 @@
 #include <algorithm>
 #include <utility>
 
-#include "advice.hpp"
+#include "refusal_advice.hpp"
 #include "log_text.hpp"
 #include "program_error.hpp"
 #include "request_ids.hpp"
-#include "sendable.hpp"
+#include "response_checks.hpp"
 
 namespace idempotency::protocol {
 

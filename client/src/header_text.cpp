@@ -1,7 +1,7 @@
 // Converts between the bytes of a header and the text that PostgreSQL stores.
 #include "header_text.hpp"
 
-#include "sendable.hpp"
+#include "response_checks.hpp"
 
 namespace idempotency {
 namespace {

@@ -12,7 +12,7 @@
 #include "core/http_fingerprint.hpp"
 #include "core/key.hpp"
 #include "idempotency/context.hpp"
-#include "sendable.hpp"
+#include "response_checks.hpp"
 
 namespace idempotency {
 namespace {

@@ -4,7 +4,7 @@
 #include <cstdio>
 
 #include "program_error.hpp"
-#include "sendable.hpp"
+#include "response_checks.hpp"
 
 namespace idempotency::protocol {
 namespace {

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "program_error.hpp"
-#include "sendable.hpp"
+#include "response_checks.hpp"
 
 namespace idempotency {
 

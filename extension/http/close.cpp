@@ -6,14 +6,14 @@
 #include "complete.hpp"
 #include "http/cookies.hpp"
 #include "http/effect.hpp"
-#include "http/ending.hpp"
+#include "http/end_request.hpp"
 #include "labels.hpp"
 #include "pg/encoding.hpp"
 #include "pg/subtransaction.hpp"
 #include "http/own_commits.hpp"
 #include "http/protocol.hpp"
 #include "http/refusals.hpp"
-#include "http/rest_of_message.hpp"
+#include "http/write_after_rollback.hpp"
 #include "sqlstates.hpp"
 
 namespace idempotency::protocol {
@@ -276,6 +276,6 @@ Next close(FunctionCallInfo fcinfo) {
 }  // namespace idempotency::protocol
 
 PG_ENTRY(idempotency_close, RECORDOID, JSONOID, JSONBOID, BYTEAOID) {
-    idempotency::rest_of_message::expect_handler(false);
+    idempotency::write_after_rollback::expect_handler(false);
     return idempotency::protocol::row_of(idempotency::protocol::close(fcinfo));
 }

@@ -5,7 +5,7 @@
 #include <string>
 
 #include "http/http_response.hpp"
-#include "http/members.hpp"
+#include "http/json_argument.hpp"
 
 namespace idempotency::cookies {
 

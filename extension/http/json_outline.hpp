@@ -8,7 +8,7 @@
 
 namespace idempotency {
 
-/// The server takes 40 times the size of a text to make jsonb of it. sql/portable/ending.sql has this number too.
+/// The server takes 40 times the size of a text to make jsonb of it. sql/portable/end_request.sql has this number too.
 inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
 
 /// The place of the quote that ends a string, or the end of the text.

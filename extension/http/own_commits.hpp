@@ -5,7 +5,7 @@
 #include <cstdint>
 #include <optional>
 
-#include "http/ending.hpp"
+#include "http/end_request.hpp"
 #include "http/protocol.hpp"
 
 namespace idempotency::own_commits {

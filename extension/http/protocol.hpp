@@ -8,7 +8,7 @@
 
 #include "begin.hpp"
 #include "http/http_response.hpp"
-#include "http/members.hpp"
+#include "http/json_argument.hpp"
 
 namespace idempotency::protocol {
 

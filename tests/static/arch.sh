@@ -76,7 +76,7 @@ layers_see() { # PART FINDING FILE LINES: with these lines at the end of a file,
   if [ -e "$3" ]; then cp "$3" "$copy/$3"; else rm "$copy/$3"; fi
 }
 package=client/python/pg_idempotency
-layers_see extension 'begin.cpp (keys) imports http/ending.hpp' extension/begin.cpp '#include "http/ending.hpp"'
+layers_see extension 'begin.cpp (keys) imports http/end_request.hpp' extension/begin.cpp '#include "http/end_request.hpp"'
 layers_see extension 'pg/spi.cpp (pg) imports settings.hpp' extension/pg/spi.cpp '#include "settings.hpp"'
 layers_see cpp 'store.cpp (protocol) imports libpq/pipeline.hpp' client/src/store.cpp '#include "libpq/pipeline.hpp"'
 layers_see node 'transaction/pool.js (transaction) imports store.js' client/node/transaction/pool.js "require('../store.js');"

@@ -3,7 +3,7 @@
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { current, isStale } = require('../transaction.js');
 const { cookiesIn, isETagOfExpress } = require('../internal/headers.js');
-const { ShownResponse, checkChunk } = require('../internal/shown.js');
+const { InterceptedResponse, checkChunk } = require('../internal/intercepted_response.js');
 const { canBeTimeout, isTimeoutResponse } = require('../internal/timeouts.js');
 
 /** @typedef {import('./messages.js').Response} Response */
@@ -83,7 +83,7 @@ class HeldResponse {
     this.#isKeyed = isKeyed;
     this.outerCookies = cookiesIn(response.getHeaders());
     this.#original = { end, write, writeHead, flushHeaders };
-    this.#shown = new ShownResponse(response, isKeyed, {
+    this.#shown = new InterceptedResponse(response, isKeyed, {
       onBreak: (error) => this.#interrupt(error),
     });
     this.#hold();

@@ -5,7 +5,7 @@ const { PassThrough } = require('node:stream');
 const { withResolvers } = require('../waiting.js');
 const { PATIENCE_WITH_KEY } = require('../internal/hang_up.js');
 const { cookiesIn, isETagOfExpress } = require('../internal/headers.js');
-const { ShownResponse, checkChunk } = require('../internal/shown.js');
+const { InterceptedResponse, checkChunk } = require('../internal/intercepted_response.js');
 const { BODY_MAX, STREAM_PATIENCE } = require('./held.js');
 const { canBeTimeout } = require('../internal/timeouts.js');
 
@@ -143,7 +143,7 @@ class RecordedResponse {
     this.#response = response;
     this.outerCookies = cookiesIn(response.getHeaders());
     this.#original = { end, write, writeHead, flushHeaders };
-    this.#shown = new ShownResponse(response, true, {
+    this.#shown = new InterceptedResponse(response, true, {
       onBreak: () => this.#onBreak(),
       onHangUp: () => this.#onHangUp(),
     });

@@ -8,10 +8,10 @@ const { heldFor } = require('../express.js');
 const { keepReadable } = require('../http/body.js');
 const { BODY_MAX, afterEnd } = require('../http/held.js');
 const { andThen } = require('../waiting.js');
-const { withAskedArguments } = require('./asked.js');
+const { withOriginalRequest } = require('./original_request.js');
 const { setHeaders } = require('./headers.js');
 const { WithoutLateHeaders } = require('./late_headers.js');
-const { watchServerOf } = require('./missed.js');
+const { watchServerOf } = require('./unprotected_writes.js');
 const { pin } = require('./overrides.js');
 
 /** @typedef {import('../http/messages.js').Response} Response */
@@ -158,7 +158,7 @@ async function handle(exchange, ctx, { next, resolve, reject }) {
  * @returns {(ctx: any, next: () => Promise<unknown>) => Promise<unknown>}
  */
 function koaMiddleware(shared) {
-  const own = withAskedArguments(shared);
+  const own = withOriginalRequest(shared);
   return (ctx, runRest) => {
     watchServerOf(shared, ctx.req);
     if (isProtected() || !isWrite(ctx)) return runRest();

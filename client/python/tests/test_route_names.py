@@ -15,7 +15,7 @@ from test_warnings import warnings_in
 
 import pg_idempotency.fastapi
 import pg_idempotency.log
-from pg_idempotency._exchange.route_names import RouteName
+from pg_idempotency._exchange.route_name import RouteName
 from pg_idempotency._exchange.routes import Routes
 
 Start = Callable[..., Any]

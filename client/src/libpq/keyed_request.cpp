@@ -8,7 +8,7 @@
 #include "core/final_status.hpp"
 #include "installation.hpp"
 #include "program_error.hpp"
-#include "sendable.hpp"
+#include "response_checks.hpp"
 #include "statement.hpp"
 #include "store.hpp"
 #include "transaction_state.hpp"

@@ -3,12 +3,12 @@
 #include <algorithm>
 #include <utility>
 
-#include "advice.hpp"
+#include "refusal_advice.hpp"
 #include "core/sqlstate.hpp"
-#include "machine.hpp"
+#include "exchange.hpp"
 #include "request_ids.hpp"
 #include "retry.hpp"
-#include "sendable.hpp"
+#include "response_checks.hpp"
 
 namespace idempotency::own_commits {
 namespace {

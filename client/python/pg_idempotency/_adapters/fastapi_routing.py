@@ -16,7 +16,7 @@ from fastapi.routing import APIRoute
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from pg_idempotency._adapters import private
-from pg_idempotency._exchange.route_names import RouteName, template_of
+from pg_idempotency._exchange.route_name import RouteName, template_of
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 MIDDLEWARE = "pg_idempotency.middleware"  # in the scope

@@ -119,7 +119,7 @@ class PgIdempotency
     def exchange
       @env[RUNNING] = self
       rest = ->(_env) { claimed? ? attempt : without_key }
-      Exchange.new(rest, @env, @options, late_user_remedy: UnclaimedKey::MOVE_LINE).respond
+      Exchange.new(rest, @env, @options, late_user_remedy: MissingUser::MOVE_LINE).respond
     rescue StandardError, Halt
       clear_response(@headers) if claimed? # rescue_from can then render
       raise

@@ -8,12 +8,12 @@ require 'pg_idempotency/handler'
 require 'pg_idempotency/keyed_transaction'
 require 'pg_idempotency/lease'
 require 'pg_idempotency/log'
-require 'pg_idempotency/meetings'
+require 'pg_idempotency/pass_counter'
 require 'pg_idempotency/own_commits'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
 require 'pg_idempotency/steps'
-require 'pg_idempotency/unclaimed_key'
+require 'pg_idempotency/unprotected_writes/missing_user'
 
 class PgIdempotency
   class Exchange
@@ -36,12 +36,12 @@ class PgIdempotency
                    'that reads it, and let one that rewrites it set CONTENT_LENGTH.'.freeze
 
     # late_user_remedy is for the log, in case the application authenticates after this exchange.
-    def initialize(app, env, options, late_user_remedy: UnclaimedKey::MOVE_MIDDLEWARE)
+    def initialize(app, env, options, late_user_remedy: MissingUser::MOVE_MIDDLEWARE)
       @app = app
       @env = env
       @options = options
       @late_user_remedy = late_user_remedy
-      @meeting_number = Meetings.of(env).add
+      @meeting_number = PassCounter.of(env).add
       @log = Log.new(env)
       @request = Request.new(env, options.header)
       @rules = find_rules
@@ -146,7 +146,7 @@ class PgIdempotency
     def without_key
       response = call_without_key
       if unprotected_success?(response)
-        UnclaimedKey.new(@env, @options, @log, @late_user_remedy).explain
+        MissingUser.new(@env, @options, @log, @late_user_remedy).explain
       end
       response
     rescue StandardError => e
@@ -159,7 +159,7 @@ class PgIdempotency
     # If the request has met a later Exchange, such as that of a controller behind the middleware,
     # we leave the warning to that Exchange.
     def unprotected_success?(response)
-      return false unless @request.key? && Meetings.of(@env).count == @meeting_number
+      return false unless @request.key? && PassCounter.of(@env).count == @meeting_number
 
       Response.success?(response.to_a.first.to_i)
     end

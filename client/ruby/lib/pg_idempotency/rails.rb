@@ -1,7 +1,7 @@
 # What the gem adds to the requests, controllers, views and middleware stack of Rails.
 require 'pg_idempotency/controller_exchange'
 require 'pg_idempotency/form'
-require 'pg_idempotency/missed_routes'
+require 'pg_idempotency/unprotected_writes/missed_routes'
 require 'pg_idempotency/options'
 
 class PgIdempotency

@@ -18,9 +18,9 @@ from starlette.routing import Router
 from starlette.types import Message, Receive, Scope, Send
 
 from pg_idempotency._adapters.fastapi_routing import routed_paths_of
-from pg_idempotency._exchange.gaps import ANSWERED_EARLY, is_clear_success
+from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
-from pg_idempotency._exchange.route_names import RouteName, template_of
+from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Rules
 
 # In the scope. It is an object, so that a middleware's copy of the scope shares it.

@@ -5,7 +5,7 @@
 
 #include "pg/server.hpp"
 
-namespace idempotency::lone_claim {
+namespace idempotency::async_claim {
 
 /// Starts to listen to the server's transaction events. Called by _PG_init.
 void watch_transactions();
@@ -15,4 +15,4 @@ void watch_transactions();
 /// @param partition the table or partition that has the row. If it is invalid, the claim waits.
 void note(const char* schema, Oid partition);
 
-}  // namespace idempotency::lone_claim
+}  // namespace idempotency::async_claim

@@ -1,12 +1,12 @@
 // Follows the transaction of a handler, and the message that ends it.
 // Called by open and close, and by the server's callbacks.
-#include "http/rest_of_message.hpp"
+#include "http/write_after_rollback.hpp"
 
 #include "citus.hpp"
 #include "pg/boundary.hpp"
 #include "sqlstates.hpp"
 
-namespace idempotency::rest_of_message {
+namespace idempotency::write_after_rollback {
 namespace {
 
 enum class State { no_handler, in_handler, rolled_back };
@@ -79,4 +79,4 @@ void expect_handler(bool runs) noexcept {
     state = runs && IsTransactionBlock() && MessageContext != nullptr ? State::in_handler : State::no_handler;
 }
 
-}  // namespace idempotency::rest_of_message
+}  // namespace idempotency::write_after_rollback

@@ -18,7 +18,7 @@ const CALLBACKS = /** @type {const} */ ([
  * @param {Shared} shared
  * @returns {Shared}
  */
-function withAskedArguments(shared) {
+function withOriginalRequest(shared) {
   const options = { ...shared.options };
   for (const name of CALLBACKS) {
     /** @type {import('../steps.js').AnyHandler} */
@@ -28,4 +28,4 @@ function withAskedArguments(shared) {
   return { ...shared, options };
 }
 
-module.exports = { withAskedArguments };
+module.exports = { withOriginalRequest };

@@ -3,7 +3,7 @@
 // commit a write.
 #pragma once
 
-namespace idempotency::rest_of_message {
+namespace idempotency::write_after_rollback {
 
 /// Starts to listen to the server's transaction events. Called by _PG_init.
 void watch_transactions();
@@ -12,4 +12,4 @@ void watch_transactions();
 /// has the control.
 void expect_handler(bool runs) noexcept;
 
-}  // namespace idempotency::rest_of_message
+}  // namespace idempotency::write_after_rollback

@@ -1,6 +1,6 @@
 // Which responses of a handler are stored, and how: plain JSON, whole responses, pages, redirects and one-time secrets.
 // Called by request and close.
-#include "http/ending.hpp"
+#include "http/end_request.hpp"
 
 #include "complete.hpp"
 #include "core/final_status.hpp"

@@ -1,5 +1,5 @@
 // Checks of responses before they are committed.
-#include "sendable.hpp"
+#include "response_checks.hpp"
 
 #include <algorithm>
 #include <iterator>

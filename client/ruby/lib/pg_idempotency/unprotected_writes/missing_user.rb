@@ -2,7 +2,7 @@
 class PgIdempotency
   # Either the request comes from a visitor, or the application authenticates it after the gem has
   # run. The key is not claimed late, because a replay would run the first part of the handler.
-  class UnclaimedKey
+  class MissingUser
     VISITOR = 'which has no effect, because principal returned nil. To protect visitors too, ' \
               'return their id from the option guest.'.freeze
     LATE_USER = 'succeeded without protection, because principal found its user only after the ' \

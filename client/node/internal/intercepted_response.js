@@ -45,7 +45,7 @@ function checkStatus(status) {
   throw Object.assign(error, { code: 'ERR_HTTP_INVALID_STATUS_CODE' });
 }
 
-class ShownResponse {
+class InterceptedResponse {
   #response;
   #before;
   #onBreak;
@@ -202,4 +202,4 @@ class ShownResponse {
   }
 }
 
-module.exports = { ShownResponse, checkChunk };
+module.exports = { InterceptedResponse, checkChunk };

@@ -1,6 +1,6 @@
 // The members of an argument that is a JSON object.
 // Called by open and close.
-#include "http/members.hpp"
+#include "http/json_argument.hpp"
 
 #include <algorithm>
 

@@ -2,7 +2,7 @@
 // When the outcome of a request with own commits has become unknown, and the line that lets a
 // person find that request.
 const { quoted, shown } = require('../log.js');
-const { documentOf } = require('./responses.js');
+const { documentOf } = require('../exchange/responses.js');
 
 /** @typedef {import('../store.js').Reply} Reply */
 

@@ -1,5 +1,5 @@
 // Reads a response to find out what the operator should hear about it.
-#include "advice.hpp"
+#include "refusal_advice.hpp"
 
 #include <nlohmann/json.hpp>
 #include <string>

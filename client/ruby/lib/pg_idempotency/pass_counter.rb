@@ -1,8 +1,8 @@
 # Counts how often a request has met the middleware or the line idempotent.
 class PgIdempotency
   # The counter is an object in the Rack environment, so that a copy of the environment shares it.
-  class Meetings
-    def self.of(env) = env['pg_idempotency.meetings'] ||= new
+  class PassCounter
+    def self.of(env) = env['pg_idempotency.passes'] ||= new
 
     attr_reader :count
 

@@ -1,6 +1,6 @@
 // Turns synchronous_commit off for a transaction that has added no WAL since its claim.
 // Called by open, and by the server's callbacks.
-#include "http/lone_claim.hpp"
+#include "http/async_claim.hpp"
 
 #include <algorithm>
 
@@ -8,7 +8,7 @@
 #include "key_table.hpp"
 #include "pg/boundary.hpp"
 
-namespace idempotency::lone_claim {
+namespace idempotency::async_claim {
 namespace {
 
 XLogRecPtr end_of_claim = InvalidXLogRecPtr;
@@ -55,4 +55,4 @@ void note(const char* schema, Oid partition) {
     }
 }
 
-}  // namespace idempotency::lone_claim
+}  // namespace idempotency::async_claim

@@ -22,7 +22,7 @@ Work = Callable[[], Awaitable[str]]  # returns the result of a step in JSON
 _is_in_step = contextvars.ContextVar("is_in_step", default=False)
 
 
-class UnkeyedSteps(Generic[R]):
+class ExcludedSteps(Generic[R]):
     """As with any request without a key, nothing runs twice."""
 
     def __init__(self, handling: Handling[R]) -> None:

@@ -5,7 +5,7 @@ require 'pg_idempotency/compat/routing'
 require 'pg_idempotency/fingerprint/body'
 require 'pg_idempotency/form'
 require 'pg_idempotency/log'
-require 'pg_idempotency/meetings'
+require 'pg_idempotency/pass_counter'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
 require 'pg_idempotency/routes'
@@ -44,7 +44,7 @@ class PgIdempotency
     def call(env)
       return @app.call(env) if SAFE_METHODS.include?(env['REQUEST_METHOD'])
 
-      meetings = Meetings.of(env)
+      meetings = PassCounter.of(env)
       response = @app.call(env)
       if meetings.count.zero? && key?(env) && write?(env, response[0].to_i) && !excluded?(env)
         warn_of(env)

@@ -9,9 +9,9 @@ from typing import Any, Callable
 import flask
 
 from pg_idempotency._adapters import flask_request, wsgi_input
-from pg_idempotency._exchange.gaps import ANSWERED_EARLY, NEVER_MET, is_clear_success
+from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, NEVER_MET, is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
-from pg_idempotency._exchange.route_names import RouteName, template_of
+from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
 
 # In the environ. It is an object, so that a middleware's copy of the environ shares it.
