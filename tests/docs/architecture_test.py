@@ -1,0 +1,69 @@
+"""Keeps the paths and the sizes in docs/architecture.md true."""
+
+import re
+import subprocess
+from collections.abc import Iterator
+
+import manual
+import pytest
+
+PAGE = (manual.ROOT / "docs/architecture.md").read_text()
+FILES = subprocess.check_output([manual.ROOT / "tests/support/files.sh"], text=True).splitlines()
+NOT_COUNTED = r"schema\.sql$|released/|\.md$|LICENSE$|lock\.json$"
+TEST_OF_A_PACKAGE = r"^client/.*(/tests?/|_test\.go$)"
+
+
+def paths_in(text: str) -> list[str]:
+    return [code for code in re.findall(r"`([^`]+)`", text) if re.search(r"/|\.\w+$", code)]
+
+
+def cells_of(line: str) -> list[str]:
+    return [cell.strip() for cell in line.strip("|").split("|")]
+
+
+def named_paths(page: str) -> Iterator[str]:
+    """A column's folder is in its heading, or else in the paragraph "Paths begin in"."""
+    libraries = paths_in(page.partition("Paths begin in")[2].partition("\n\n")[0])
+    for block in page.split("\n\n"):
+        if not block.startswith("|"):
+            yield from paths_in(block)
+            continue
+        headings, _, *rows = map(cells_of, block.splitlines())
+        folders = ["".join(paths_in(heading)) for heading in headings]
+        if headings[1] == "C++":
+            folders = ["", *libraries]
+        for row in rows:
+            for folder, cell in zip(folders, row, strict=True):
+                yield from (folder + path for path in paths_in(cell))
+
+
+def missing_paths(page: str) -> list[str]:
+    return [path for path in named_paths(page) if not (manual.ROOT / path).exists()]
+
+
+def lines_in(folders: list[str]) -> int:
+    def place_of(file: str) -> str:
+        return "tests/" if re.search(TEST_OF_A_PACKAGE, file) else file
+
+    return sum(
+        (manual.ROOT / file).read_bytes().count(b"\n")
+        for file in FILES
+        if place_of(file).startswith(tuple(folders)) and not re.search(NOT_COUNTED, file)
+    )
+
+
+def test_each_path_exists() -> None:
+    assert missing_paths(PAGE) == []
+
+
+@pytest.mark.parametrize("path", ["extension/begin.cpp", "portable/open.sql", "hooks.rb"])
+def test_a_wrong_path_is_found(path: str) -> None:
+    (missing,) = missing_paths(PAGE.replace(f"`{path}`", f"`{path}x`"))
+    assert missing.endswith(f"{path}x")
+
+
+def test_each_size_is_right_to_a_fifth() -> None:
+    rows = re.findall(r"^\| (`.*?) \| ([\d,]+) \|", PAGE, re.M)
+    stated = {folders: int(lines.replace(",", "")) for folders, lines in rows}
+    assert "`tests/`" in stated
+    assert stated == pytest.approx({cell: lines_in(paths_in(cell)) for cell in stated}, rel=0.2)
