@@ -7,9 +7,9 @@ require 'pg_idempotency/compat/schema_dumper'
 require 'pg_idempotency/compat/whole_queries'
 require 'pg_idempotency/exchange'
 require 'pg_idempotency/installation'
-require 'pg_idempotency/unprotected_writes/missed_routes'
 require 'pg_idempotency/options'
 require 'pg_idempotency/rails'
+require 'pg_idempotency/unprotected_writes/missed_routes'
 
 # A middleware for config/application.rb:
 #

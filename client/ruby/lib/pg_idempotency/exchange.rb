@@ -8,8 +8,8 @@ require 'pg_idempotency/handler'
 require 'pg_idempotency/keyed_transaction'
 require 'pg_idempotency/lease'
 require 'pg_idempotency/log'
-require 'pg_idempotency/pass_counter'
 require 'pg_idempotency/own_commits'
+require 'pg_idempotency/pass_counter'
 require 'pg_idempotency/request'
 require 'pg_idempotency/response'
 require 'pg_idempotency/steps'
@@ -41,7 +41,7 @@ class PgIdempotency
       @env = env
       @options = options
       @late_user_remedy = late_user_remedy
-      @meeting_number = PassCounter.of(env).add
+      @pass_number = PassCounter.of(env).add
       @log = Log.new(env)
       @request = Request.new(env, options.header)
       @rules = find_rules
@@ -159,7 +159,7 @@ class PgIdempotency
     # If the request has met a later Exchange, such as that of a controller behind the middleware,
     # we leave the warning to that Exchange.
     def unprotected_success?(response)
-      return false unless @request.key? && PassCounter.of(@env).count == @meeting_number
+      return false unless @request.key? && PassCounter.of(@env).count == @pass_number
 
       Response.success?(response.to_a.first.to_i)
     end

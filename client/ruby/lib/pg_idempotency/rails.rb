@@ -1,8 +1,8 @@
 # What the gem adds to the requests, controllers, views and middleware stack of Rails.
 require 'pg_idempotency/controller_exchange'
 require 'pg_idempotency/form'
-require 'pg_idempotency/unprotected_writes/missed_routes'
 require 'pg_idempotency/options'
+require 'pg_idempotency/unprotected_writes/missed_routes'
 
 class PgIdempotency
   # The callbacks of a controller with the line idempotent.

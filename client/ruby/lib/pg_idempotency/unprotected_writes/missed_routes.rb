@@ -44,9 +44,9 @@ class PgIdempotency
     def call(env)
       return @app.call(env) if SAFE_METHODS.include?(env['REQUEST_METHOD'])
 
-      meetings = PassCounter.of(env)
+      passes = PassCounter.of(env)
       response = @app.call(env)
-      if meetings.count.zero? && key?(env) && write?(env, response[0].to_i) && !excluded?(env)
+      if passes.count.zero? && key?(env) && write?(env, response[0].to_i) && !excluded?(env)
         warn_of(env)
       end
       response
@@ -73,19 +73,19 @@ class PgIdempotency
       return false if SAFE_METHODS.include?(env['REQUEST_METHOD']) || Compat.error_page?(env)
       return false if env.key?('warden.options') # Devise has refused the user
 
-      Response.success?(status) && (status < 300 || !turned_away?(env))
+      Response.success?(status) && (status < 300 || !redirected_before_route?(env))
     end
 
     # A redirect from a middleware, or in place of a protected route, leads to a login or to another
     # host, and the route has not run.
-    def turned_away?(env)
+    def redirected_before_route?(env)
       Compat.path_parameters(env).empty? || protected_route?(env)
     end
 
     # Whether other requests for this path may meet the gem, such as those of signed-in users. A
     # middleware can have responded before the router, or a constraint has chosen another route.
     def protected_route?(env)
-      return true if line_in?(env)
+      return true if calls_idempotent?(env)
 
       targets = Compat::Routing.matches(env).map(&:target)
       return true if Compat.path_parameters(env).empty? && targets.any?(String)
@@ -101,7 +101,7 @@ class PgIdempotency
       "#{target.camelize}Controller".safe_constantize&.private_method_defined?(:idempotency_options)
     end
 
-    def line_in?(env) = Compat.controller(env).respond_to?(:idempotency_options, true)
+    def calls_idempotent?(env) = Compat.controller(env).respond_to?(:idempotency_options, true)
 
     def excluded?(env)
       request = [env['REQUEST_METHOD'], Compat.sent_path(env), Compat.prefixes(env)]
@@ -115,7 +115,7 @@ class PgIdempotency
 
     # ActionController::Metal has no callbacks, so we advise wrapping it like any Rack application.
     def remedy(env)
-      return MOVE_CALLBACK if line_in?(env)
+      return MOVE_CALLBACK if calls_idempotent?(env)
 
       controller = Compat.controller(env).class
       if controller.respond_to?(:idempotent)
