@@ -22,14 +22,14 @@ type exchange struct {
 	isOutermost bool // whether nobody can respond after the exchange
 
 	// Behind http.TimeoutHandler, claim runs in a goroutine that can outlive the request.
-	lock     sync.Mutex
-	wasAsked bool
-	hasEnded bool
-	verdict  *verdict
+	lock           sync.Mutex
+	claimWasCalled bool
+	hasEnded       bool
+	result         *claimResult
 }
 
-// A verdict is the result of a claim. It has either an attempt that may run, or a reply to send.
-type verdict struct {
+// A claimResult is the result of a claim. It has either an attempt that may run, or a reply to send.
+type claimResult struct {
 	attempt *attempt
 	reply   reply
 	request *http.Request
@@ -70,8 +70,8 @@ func (e *exchange) serve(handler http.Handler) {
 // claim reports whether the handler may run.
 func (e *exchange) claim(w http.ResponseWriter, r *http.Request, user string, rules Rules) bool {
 	e.lock.Lock()
-	earlier := e.verdict
-	e.wasAsked = true
+	earlier := e.result
+	e.claimWasCalled = true
 	e.lock.Unlock()
 	if earlier != nil {
 		return earlier.attempt != nil
@@ -85,21 +85,21 @@ func (e *exchange) claim(w http.ResponseWriter, r *http.Request, user string, ru
 	}
 
 	e.hangUp.hide()
-	v := &verdict{request: r, rules: rules, body: &requestBody{}}
-	v.attempt, v.reply = e.open(r, user, v.body)
-	if !e.accept(v) {
-		v.body.close()
-		if v.attempt != nil {
-			v.attempt.free()
+	result := &claimResult{request: r, rules: rules, body: &requestBody{}}
+	result.attempt, result.reply = e.open(r, user, result.body)
+	if !e.accept(result) {
+		result.body.close()
+		if result.attempt != nil {
+			result.attempt.free()
 		}
 		return false
 	}
-	if v.attempt == nil {
-		w.WriteHeader(v.reply.status) // only for the framework's log, since the response drops it
+	if result.attempt == nil {
+		w.WriteHeader(result.reply.status) // only for the framework's log, since the response drops it
 		return false
 	}
-	r.Body = v.body.reader()
-	v.attempt.report.event(Started, 0, "")
+	r.Body = result.body.reader()
+	result.attempt.report.event(Started, 0, "")
 	return true
 }
 
@@ -131,15 +131,15 @@ func (e *exchange) open(r *http.Request, user string, body *requestBody) (*attem
 	return attempt, reply{}
 }
 
-// accept hands the verdict to end. It returns false if the request has ended meanwhile.
-func (e *exchange) accept(v *verdict) bool {
+// accept hands the result to end. It returns false if the request has ended meanwhile.
+func (e *exchange) accept(result *claimResult) bool {
 	e.lock.Lock()
 	defer e.lock.Unlock()
 	if e.hasEnded {
 		return false
 	}
-	e.verdict = v
-	if v.attempt != nil {
+	e.result = result
+	if result.attempt != nil {
 		e.response.hold()
 	} else {
 		e.response.discard()
@@ -150,49 +150,49 @@ func (e *exchange) accept(v *verdict) bool {
 func (e *exchange) end(hasReturned bool) {
 	e.lock.Lock()
 	e.hasEnded = true
-	v, wasAsked := e.verdict, e.wasAsked
+	result, claimWasCalled := e.result, e.claimWasCalled
 	e.lock.Unlock()
 	defer e.hangUp.end()
 	defer e.removeUploads(e.request)
 
-	if v == nil {
+	if result == nil {
 		hasSucceeded := hasReturned && e.response.recorded().status < 400
-		if !wasAsked && hasSucceeded && !e.once.rulesOf(e.request).Exclude {
+		if !claimWasCalled && hasSucceeded && !e.once.rulesOf(e.request).Exclude {
 			e.once.logMissingUser(e.request)
 		}
 		return
 	}
-	defer v.body.close()
-	defer e.removeUploads(v.request)
-	if v.attempt == nil {
-		e.response.replace(v.reply)
+	defer result.body.close()
+	defer e.removeUploads(result.request)
+	if result.attempt == nil {
+		e.response.replace(result.reply)
 	} else {
-		e.close(v, hasReturned)
+		e.close(result, hasReturned)
 	}
 }
 
 // close stores the handler's response, and then sends it.
-func (e *exchange) close(v *verdict, hasReturned bool) {
+func (e *exchange) close(result *claimResult, hasReturned bool) {
 	if hasReturned && e.isOutermost {
 		e.response.defaultTo(http.StatusOK)
 	}
 	recorded := e.response.recorded()
-	ending := endingOf(recorded, v.rules, hasReturned)
+	ending := endingOf(recorded, result.rules, hasReturned)
 	isSilent := hasReturned && recorded.status == 0
 	if isSilent {
-		logLine(actionOf(v.request), "the handler wrote no response, so retries get "+
+		logLine(actionOf(result.request), "the handler wrote no response, so retries get "+
 			"outcome_unknown. Call WriteHeader, or put WrapServer around your framework")
 	}
 
-	closed := v.attempt.close(ending)
+	closed := result.attempt.close(ending)
 	if closed.next == "stored" && !ending.Secret {
-		e.once.logDroppedCookie(v.request, recorded)
+		e.once.logDroppedCookie(result.request, recorded)
 	}
 	if closed.next == "watch" && isSilent { // the mark is lost, so there must be no 200
 		closed = problem(409, outcomeUnknown, "Check whether the request took effect.")
 	}
 	if closed.problemCode() != "" && e.response.takeBack() {
-		e.response.replace(v.attempt.report.refusal(closed))
+		e.response.replace(result.attempt.report.refusal(closed))
 		return
 	}
 	e.response.release(closed)
