@@ -1,4 +1,4 @@
-# The header Idempotency-Key for Rails, in the same PostgreSQL transaction as the operation.
+# The gem's entry point: a middleware that handles the header Idempotency-Key with PostgreSQL.
 require 'logger' # Active Support before 7.1 uses it, but does not load it
 require 'active_record'
 require 'pg'
@@ -16,15 +16,15 @@ require 'pg_idempotency/unprotected_writes/missed_routes'
 #   config.middleware.use PgIdempotency, principal: ->(env) { env['warden'].user&.id },
 #     key_format: :text, atomic: false, routes: { 'POST /orders' => { atomic: true } }
 #
-# With atomic: false, a request with a key keeps its own commits. With atomic: true, it runs in one
-# transaction, which also holds the key and the response. Other requests run as they would without
-# the middleware.
+# With atomic: false, the handler of a request with a key commits its own transactions, as it does
+# without a key. With atomic: true, the handler runs in one transaction, which also stores the key
+# and the response. Requests without a key run as they would without the middleware.
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
-  # Installs or updates the functions and tables, in the transaction of the caller if there is one.
-  # An installation that exists stays in its schema. On another database than PostgreSQL, it only
-  # prints a warning. Call it in a migration:
+  # Installs or updates the SQL functions and tables, in the caller's transaction if there is one.
+  # An existing installation stays in its schema. If the database is not PostgreSQL, install only
+  # prints a warning. Call install in a migration:
   #
   #   def up = PgIdempotency.install(connection)
   def self.install(connection, schema: Installation::SCHEMA)
@@ -32,14 +32,15 @@ class PgIdempotency
     nil
   end
 
-  # Returns request.idempotency, for code without the request at hand. The result is nil outside of
-  # a write request.
+  # Returns request.idempotency for code that has no access to the request, such as a model. The
+  # result is nil outside of a request, and in a request with one of the SAFE_METHODS.
   #
   #   PgIdempotency.current&.mark_effect
   def self.current = Current.request&.context
 
-  # principal gets the Rack environment, and returns the id of the user that the key belongs to.
-  # options.rb has the other options, and sig/pg_idempotency.rbs their types.
+  # principal is a function that gets the Rack environment, and returns the id of the user that the
+  # key belongs to. options.rb describes the other options, and sig/pg_idempotency.rbs has their
+  # types.
   def initialize(app, principal:, **options)
     @app = app
     @options = Options.of(principal: principal, **options)

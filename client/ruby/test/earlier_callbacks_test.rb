@@ -1,4 +1,4 @@
-# The callbacks above the line idempotent, which run for each request.
+# The callbacks that are declared before `idempotent`, which run for each request.
 require_relative 'test_helper'
 
 class EarlierCallbacksTest < RequestTest

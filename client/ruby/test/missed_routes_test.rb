@@ -1,4 +1,4 @@
-# Writes with a key that meet neither the middleware nor the line idempotent.
+# Writes with a key that pass through neither the middleware nor the callback of `idempotent`.
 require_relative 'test_helper'
 
 class MissedRoutesTest < RequestTest

@@ -1,7 +1,8 @@
-# The advisory locks that a handler takes for its session.
+# Makes a handler's session-level advisory locks last until the request's transaction ends.
 class PgIdempotency
-  # A handler locks, writes, commits and unlocks. But its commit only releases a savepoint, so the
-  # next holder of the lock would not see the write. Therefore our transaction takes each lock too.
+  # A handler typically locks, writes, commits and unlocks. With atomic: true, its commit only
+  # releases a savepoint, so the next holder of the lock would not see the write yet. Therefore the
+  # request's transaction takes each lock too.
   class AdvisoryLocks
     FUNCTION = /advisory_(?:un)?lock/i
     # Takes each advisory lock of the session for our transaction too. The query never waits,

@@ -1,4 +1,4 @@
-# A query of a handler, with commands of ours before and after it in the same round trip.
+# Sends a handler's query in one round trip with the gem's own commands before and after it.
 require 'pg_idempotency/pipeline'
 
 class PgIdempotency

@@ -1,12 +1,12 @@
-# Keeps the work of Rails' caches apart from the request that uses them.
+# Keeps the writes of Rails' cache stores from counting as writes of the request.
 require 'active_support/cache'
 require 'active_support/core_ext/class/subclasses'
 require 'pg_idempotency/current'
 
 class PgIdempotency
-  # A retry may write to a cache again, even if its store is a table, as in Solid Cache. So a store
-  # works for no request: its statements, and the threads and jobs with which it expires entries,
-  # neither mark a key nor cause a warning.
+  # A retry may safely write to a cache again, even if the cache is a table, as in Solid Cache. So a
+  # cache store's statements, and the threads and jobs with which it expires entries, neither mark a
+  # key nor cause a warning.
   module CacheStores
     OPERATIONS = %i[fetch fetch_multi read read_multi exist? write write_multi increment decrement
                     delete delete_multi delete_matched cleanup clear].freeze

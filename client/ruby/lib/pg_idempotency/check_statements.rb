@@ -1,5 +1,5 @@
-# The SQL, written by the installation, that runs deferred checks and leaves the constraints in
-# their modes.
+# Fetches from idempotency_check_statement the SQL that checks deferred constraints before COMMIT,
+# and leaves them deferred afterwards.
 class PgIdempotency
   # The statements that check the deferred constraints of one database.
   # Every role can run them, but only the role of the service can fetch them.

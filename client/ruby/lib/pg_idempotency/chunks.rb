@@ -1,4 +1,4 @@
-# Reads a body that the application has framed as the chunks of HTTP/1.1.
+# Decodes a response body to which the application has applied HTTP/1.1's chunked encoding.
 require 'strscan'
 
 class PgIdempotency

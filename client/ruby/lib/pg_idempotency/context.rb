@@ -6,7 +6,7 @@ require 'pg_idempotency/keys'
 class PgIdempotency
   # Each run of a handler gets a new Context. sig/pg_idempotency.rbs has the types.
   class Context
-    # Thrown by a handler that cannot run without a key.
+    # in_steps throws this tag if the request has no claimed key, and Exchange catches it.
     NEEDS_KEY = Object.new
     STEPS_WITH_OWN_COMMITS = 'A controller in steps cannot have atomic: false. Give its route ' \
                              'the rule atomic: true.'.freeze
@@ -32,8 +32,8 @@ class PgIdempotency
       Keys.derived(@claim.principal_id, @claim.key, purpose.to_s)
     end
 
-    # Declares that the response has a secret that is shown only once. The response is then not
-    # stored, and a retry gets a 409.
+    # Declares that the response contains a secret that is shown only once, such as a new token. The
+    # response is then not stored, and a retry gets a 409.
     def one_time_secret
       @on_secret&.call
       true
@@ -47,8 +47,9 @@ class PgIdempotency
       nil
     end
 
-    # With own commits, call mark_effect before an effect that the gem cannot see, such as a call to
-    # a bank. A retry after a failure then does not run. In other requests, the call does nothing.
+    # With atomic: false, call mark_effect before an effect that the gem cannot see, such as a call
+    # to a bank. If the handler then fails, a retry is refused and cannot repeat the effect. With
+    # atomic: true, or without a key, mark_effect does nothing.
     def mark_effect
       @own_commits&.mark
       nil
@@ -64,8 +65,8 @@ class PgIdempotency
       nil
     end
 
-    # Runs the block in a short transaction of its own, and returns its result as JSON.parse does.
-    # A retry gets the stored result, and does not run the block.
+    # Runs the block in a short transaction of its own, and returns the block's result after a round
+    # trip through JSON. A retry gets the stored result, and does not run the block.
     def step(name, &block)
       raise 'step needs in_steps in its controller' unless @in_steps
       raise ArgumentError, 'step needs a block' unless block

@@ -1,10 +1,10 @@
-# A request whose key is claimed in a controller, after the callbacks that authenticate it.
+# Handles a request for `idempotent`, which claims the key in the controller, after authentication.
 require 'pg_idempotency/compat'
 require 'pg_idempotency/earlier_headers'
 require 'pg_idempotency/exchange'
 
 class PgIdempotency
-  # Hands the rest of the controller to an Exchange, as if it were a Rack application.
+  # Passes the later callbacks and the action to an Exchange, as if they were a Rack application.
   class ControllerExchange
     RUNNING = 'pg_idempotency.controller'.freeze
     CLAIMED = 'calls idempotent, but the middleware has claimed its key before the ' \

@@ -1,4 +1,5 @@
-# The cookies that a response sets. Rails adds most of them later, in a middleware above ours.
+# Finds the cookies that a response sets, including those that Rails adds only later, in a
+# middleware outside of the gem's.
 require 'pg_idempotency/compat'
 require 'pg_idempotency/header_text'
 

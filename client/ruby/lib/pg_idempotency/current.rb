@@ -1,6 +1,6 @@
-# Finds the request that the running code works for.
+# Keeps track of which request the current thread or fiber belongs to.
 class PgIdempotency
-  # The threads and fibers that a handler starts work for its request too.
+  # The threads and fibers that a handler starts belong to the handler's request too.
   module Current
     # context is request.idempotency. attempt is nil unless the request has own commits and a key.
     Request = Struct.new(:context, :attempt)

@@ -1,4 +1,4 @@
-# Decides which check runs where a handler would have committed.
+# Decides how to check deferred constraints when a handler's commit only releases a savepoint.
 require 'pg_idempotency/sql_text'
 
 class PgIdempotency

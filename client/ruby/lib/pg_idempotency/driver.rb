@@ -1,4 +1,4 @@
-# The connection of the gem pg: sends our statements, and shows those of a handler to its Guard.
+# Wraps a PG::Connection: sends the gem's statements, and passes a handler's through its Guard.
 require 'pg_idempotency/bundle'
 require 'pg_idempotency/pipeline'
 require 'pg_idempotency/sql_text'

@@ -1,9 +1,9 @@
-# Separates the handler's headers from those of the callbacks above the line idempotent.
+# Separates the handler's response headers from those set by callbacks before `idempotent`.
 require 'active_support/core_ext/object/deep_dup'
 
 class PgIdempotency
-  # The callbacks above the line idempotent also run for a replay, so their headers, such as a
-  # renewed token, are not stored.
+  # The callbacks that are declared before `idempotent` also run for a replay, so their headers,
+  # such as a renewed token, are not stored.
   class EarlierHeaders
     # These headers are stored whoever has set them, because they describe the body, and the server
     # would otherwise put its own in their place.

@@ -1,5 +1,5 @@
-# The records that a handler gets from earlier code, such as the user of Devise. A rollback does not
-# undo their changes in memory, so a second run would add to a balance twice.
+# Detects whether a handler has changed records that earlier code loaded, such as Devise's user. A
+# rollback does not undo changes in memory, so a second attempt could add to a balance twice.
 require 'pg_idempotency/compat'
 require 'set'
 

@@ -1,14 +1,16 @@
 # The exceptions of the gem.
 class PgIdempotency
-  # The gem cannot commit exactly what the handler did. The message has the route and the remedy.
+  # Raised when the gem cannot protect a request, for example because the handler sends COMMIT
+  # inside of the request's transaction. The message says what went wrong, and usually the fix.
   class Refused < RuntimeError; end
 
-  # The body of a keyed request exceeds a limit.
+  # Raised when the body of a request with a key exceeds a size limit. The client gets a 413.
   class TooLarge < RuntimeError; end
 
-  # No attempt is left.
+  # Raised when all attempts have failed, or a further attempt is not safe. The client gets a 503.
   class Exhausted < RuntimeError; end
 
-  # Stops the handler. Halt is not a StandardError, or "rescue => e; retry" would never end.
+  # Raised inside of a handler to stop it. Halt is not a StandardError, because a handler with
+  # "rescue => e; retry" would then loop forever.
   class Halt < Exception; end # rubocop:disable Lint/InheritException
 end

@@ -1,11 +1,12 @@
-# The events of a keyed request, for metrics.
+# The events that the option on_event gets for a request with a key, for metrics and alerts.
 class PgIdempotency
-  # kind is :started, :replayed, :refused, :stored, :not_stored, :retried, :in_doubt or :failed.
-  # The detail of :refused is the problem's code. The detail of :failed is "outcome_unknown" if an
-  # outcome has just become unknown, and otherwise a reason for people to read.
+  # kind is :started, :replayed, :refused, :stored, :not_stored, :retried, :in_doubt or :failed. For
+  # :refused, detail is the code in the problem response, such as "request_in_progress". For
+  # :failed, detail is "outcome_unknown" if the handler has just failed after it may have written,
+  # and otherwise a reason for people to read.
   Event = Struct.new(:kind, :action, :status, :error, :detail, keyword_init: true)
 
-  # Reports the events of one request or step. An error of the observer changes nothing.
+  # Passes the events of one request or step to on_event, whose exceptions are only logged.
   class Events
     attr_reader :action
 
@@ -28,7 +29,7 @@ class PgIdempotency
       @log.error("on_event failed. #{e.class}: #{e.message}")
     end
 
-    # Reports a Store::Reply whose response the client gets in place of the handler's.
+    # Reports a Store::Reply that the client gets in place of the handler's response.
     def report_reply(reply)
       return report(:replayed, status: reply.status) if reply.replay?
 

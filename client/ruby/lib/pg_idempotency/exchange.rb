@@ -1,4 +1,4 @@
-# One request: finds its key and its user, waits for its turn, and makes a response of the outcome.
+# Handles one request: finds its key and user, runs the handler in the route's mode, and responds.
 require 'pg_idempotency/cache_stores'
 require 'pg_idempotency/compat'
 require 'pg_idempotency/context'
@@ -156,8 +156,8 @@ class PgIdempotency
       problem(:outcome_unknown, e)
     end
 
-    # If the request has met a later Exchange, such as that of a controller behind the middleware,
-    # we leave the warning to that Exchange.
+    # If the request has also passed through a later Exchange, such as that of a controller behind
+    # the middleware, we leave the warning to the later Exchange.
     def unprotected_success?(response)
       return false unless @request.key? && PassCounter.of(@env).count == @pass_number
 

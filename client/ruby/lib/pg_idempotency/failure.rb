@@ -1,8 +1,8 @@
-# Errors of the database, as the driver reports them.
+# Classifies the errors that the gem pg raises, such as a lost connection or a timeout.
 require 'pg_idempotency/limits'
 
 class PgIdempotency
-  # An exception that comes from the database, also if another one has it as its cause.
+  # A PG::Error, which may have been raised directly or be the cause of another exception.
   class Failure
     LOST = %w[08006 57P01 57P02 57P03 57P04 57P05].freeze
     TIMED_OUT = %w[25P03 25P04].freeze

@@ -1,8 +1,8 @@
-# HTML forms: the hidden field with the key, and the pages that take the place of a problem.
+# HTML forms: the hidden field with the key, and the pages that a browser gets for some refusals.
 require 'pg_idempotency/keys'
 
 class PgIdempotency
-  # A view writes <%= idempotency_field %> into a form, so a double click has one effect.
+  # Put <%= idempotency_field %> into a form, so that a double click runs the action only once.
   module Field
     def idempotency_field
       %(<input type="hidden" name="#{Form::FIELD}" value="#{Keys.random}">).html_safe
@@ -23,8 +23,8 @@ class PgIdempotency
       ]
     }.freeze
 
-    # Whether a script has sent the request, and not the browser itself. Such a request may be a
-    # preview or an autosave. tests/vectors/scripts.json has examples.
+    # Whether JavaScript has sent the form, as opposed to an ordinary submit by the browser. A
+    # script's request may be a preview or an autosave. tests/vectors/scripts.json has examples.
     def self.by_script?(env)
       return env['HTTP_SEC_FETCH_MODE'] != 'navigate' if env.key?('HTTP_SEC_FETCH_MODE')
       return true if env.key?('HTTP_HX_REQUEST') || env.key?('HTTP_X_TURBO_REQUEST_ID')

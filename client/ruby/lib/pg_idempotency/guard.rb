@@ -1,4 +1,4 @@
-# Watches the statements of a handler, so that they behave as on a connection of its own.
+# Makes a handler's statements behave inside of the request's transaction as they would without it.
 require 'English'
 require 'pg_idempotency/advisory_locks'
 require 'pg_idempotency/errors'
@@ -10,8 +10,8 @@ require 'pg_idempotency/transaction_modes'
 
 class PgIdempotency
   # Each transaction of the handler is a savepoint, and so is each statement outside of them. If the
-  # handler cannot go on, the request is doomed: no further statement is sent, and nothing commits,
-  # even if the handler rescues the error. The handler is at one of these places:
+  # handler cannot go on, the request cannot commit, and no further statement is sent, even if the
+  # handler rescues the error. The handler is at one of these places:
   #
   #   :between      outside of its transactions
   #   :statement    in the savepoint of a statement that runs or has failed

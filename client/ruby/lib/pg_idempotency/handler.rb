@@ -1,4 +1,4 @@
-# Calls the application for a keyed request, and knows nothing about transactions.
+# Calls the application for a request with a key. This file knows nothing about transactions.
 require 'pg_idempotency/context'
 require 'pg_idempotency/cookies'
 require 'pg_idempotency/current'

@@ -1,4 +1,4 @@
-# The value of a header can have any bytes, but JSON in PostgreSQL is UTF-8.
+# Encodes header values for storage, because they can have any bytes, but JSON has to be UTF-8.
 class PgIdempotency
   # UTF-8 is stored as it is. In any other value, the bytes above ASCII become the characters for
   # private use from U+EF80 to U+EFFF, as in the C++ library.

@@ -1,4 +1,4 @@
-# The callbacks after_commit and after_rollback, and the blocks of on_commit.
+# Runs the hooks of a request: after_commit, after_rollback, and the blocks given to on_commit.
 require 'pg_idempotency/compat'
 
 class PgIdempotency

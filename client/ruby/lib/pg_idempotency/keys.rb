@@ -1,4 +1,4 @@
-# Keys and ids in the form that the server takes. tests/vectors/keys.json has the same rules.
+# Converts keys and ids for the SQL functions. tests/vectors/keys.json has the same rules.
 require 'digest'
 require 'securerandom'
 

@@ -1,4 +1,5 @@
-# The connection of a request's thread, which the models of its handler use too.
+# Takes and releases the database connection of a request's thread. The gem shares that connection
+# with the handler's models.
 require 'pg_idempotency/compat'
 require 'pg_idempotency/compat/own_commits'
 require 'pg_idempotency/driver'

@@ -1,4 +1,4 @@
-# The things that end with a COMMIT, but not with the release of a savepoint.
+# Ends a handler's local settings and cursors, as COMMIT would but releasing a savepoint does not.
 require 'pg_idempotency/check_statements'
 require 'pg_idempotency/sql_text'
 

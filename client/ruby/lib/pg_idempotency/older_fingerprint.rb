@@ -1,4 +1,5 @@
-# The fingerprint that version 1.2 of the gem stored. It differs for forms and uploads.
+# The fingerprint that version 1.2 of the gem stored, which differs from the current fingerprint for
+# forms and uploads.
 require 'json'
 require 'tempfile'
 require 'pg_idempotency/fingerprint'

@@ -1,11 +1,11 @@
-# The options of the gem. The functions get the Rack environment. In a controller they need no
-# argument, except for on_event.
+# The options of the middleware and of `idempotent`. An option that is a function gets the Rack
+# environment, which is optional in a controller. Only on_event gets an Event instead.
 #
 #   principal, guest, tenant   functions that return an id or nil, see docs/packages.md
 #   routes                     rules by pattern, or a function that returns the rules or nil
-#   atomic                     with false, routes keep their own commits unless a rule differs
-#   key_format                 :uuidv7, :uuid or :text, in place of the setting of the database
-#   header                     another name for the header
+#   atomic                     false lets handlers commit by themselves; a route's rule overrides it
+#   key_format                 :uuidv7, :uuid or :text; overrides the database's setting key_format
+#   header                     the name of the header with the key, by default Idempotency-Key
 #   connection_class           the class that calls connects_to for the database with the keys
 #   create_principals          with false, unknown users get a 401 and are not added to principals
 #   action                     a function that names the operation, by default its method and path

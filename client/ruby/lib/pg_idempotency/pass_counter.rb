@@ -1,6 +1,6 @@
-# Counts how often a request has met the middleware or the line idempotent.
+# Counts how often a request has passed through the middleware or the callback of `idempotent`.
 class PgIdempotency
-  # The counter is an object in the Rack environment, so that a copy of the environment shares it.
+  # The counter is an object and not an integer, so that copies of the Rack environment share it.
   class PassCounter
     def self.of(env) = env['pg_idempotency.passes'] ||= new
 

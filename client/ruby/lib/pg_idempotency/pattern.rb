@@ -1,4 +1,4 @@
-# A pattern of the option routes, as docs/packages.md defines it.
+# A pattern in the option routes, such as "POST /orders/:id". docs/packages.md has the syntax.
 class PgIdempotency
   class Pattern
     FORM = %r{\A(?:(?<method>[A-Za-z-]+) +)?(?<path>/[^\s?#]*)\z}

@@ -1,4 +1,4 @@
-# Several statements in one round trip.
+# Sends several statements in one round trip, with the pipeline mode of libpq.
 class PgIdempotency
   # If a timeout interrupts a pipeline, the connection stays in pipeline mode until finish is called
   # again.

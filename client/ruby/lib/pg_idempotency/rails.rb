@@ -5,10 +5,11 @@ require 'pg_idempotency/options'
 require 'pg_idempotency/unprotected_writes/missed_routes'
 
 class PgIdempotency
-  # The callbacks of a controller with the line idempotent.
+  # The callbacks that `idempotent` adds to a controller.
   module Callbacks
-    # Keeps rescue_from from handling an error of the handler twice. It has seen the error once
-    # already, because the response that it makes has to be stored.
+    # Keeps rescue_from from handling the same error twice. The gem calls rescue_from early, because
+    # it has to store the resulting response, and then raises the error again for the earlier
+    # callbacks. When the error arrives here, we send the response that already exists.
     def rescue_with_handler(error)
       return error if @_idempotency&.send_stored_response_despite(error)
       return super unless error.equal?(@_idempotency&.offered_error)
@@ -18,8 +19,9 @@ class PgIdempotency
 
     private
 
-    # A callback above the line idempotent can rescue the handler's error, which then never comes
-    # back to rescue_with_handler. Only this method ends after all callbacks.
+    # A callback that is declared before `idempotent` can rescue the action's error, so that
+    # rescue_with_handler never sends the stored response. We send that response here instead,
+    # because only process_action ends after all callbacks.
     def process_action(*)
       super.tap { @_idempotency&.send_stored_response_despite(nil) }
     end
@@ -30,20 +32,21 @@ class PgIdempotency
       @_idempotency.run
     end
 
-    # This callback is empty. It exists because Rails halts the chain after a before_action if there
-    # is a response.
+    # This callback is empty on purpose. After each before_action, Rails halts the callback chain if
+    # the controller has a response, so the action does not run after a replay or a refusal.
     def idempotency_response = nil
 
-    # Without this callback, a second yield could resume after a conditional around_action, and so
-    # skip the halt.
+    # claim_idempotency_key can run the later callbacks a second time, so that Rails halts at
+    # idempotency_response. If Rails has skipped the next around_action because of its condition, it
+    # resumes after that around_action and never halts. So we put an unconditional one first.
     def after_idempotency_response = yield
   end
 
-  # Extends the classes of controllers.
+  # The class methods that every controller gets: `idempotent` and `in_steps`.
   module Controller
-    # Claims the key at this point among the callbacks, so put the line after those that
-    # authenticate. It takes the options of the middleware, and all functions except on_event run in
-    # the controller:
+    # Adds a callback that claims the key, so call `idempotent` after the callbacks that
+    # authenticate. The options are the same as for the middleware, but all functions except
+    # on_event are evaluated in the controller:
     #
     #   idempotent principal: -> { current_user&.id }, key_format: :text, atomic: false
     def idempotent(principal:, **options)

@@ -1,4 +1,4 @@
-# A request of Rack: its keys, its fingerprint, and its state before the handler ran.
+# Reads the keys and the fingerprint of a Rack request, and restores the request for each attempt.
 require 'tempfile'
 require 'pg_idempotency/compat'
 require 'pg_idempotency/fingerprint'

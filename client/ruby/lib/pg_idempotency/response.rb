@@ -7,11 +7,12 @@ require 'pg_idempotency/header_text'
 require 'pg_idempotency/keys'
 
 class PgIdempotency
-  # A response of Rack whose body is complete.
+  # A Rack response whose body is complete.
   class Response
     Problem = Struct.new(:status, :title, :detail, :headers)
 
-    # The problems that the gem writes itself, because PostgreSQL is away or has not been asked.
+    # The problem responses that the gem writes itself, because PostgreSQL is unavailable or has not
+    # been asked.
     PROBLEMS = {
       request_in_progress: Problem.new(
         409, 'Conflict', 'A request with this Idempotency-Key is still running. Retry later.',

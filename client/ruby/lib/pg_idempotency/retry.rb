@@ -1,4 +1,5 @@
-# Decides what follows an error of the database. tests/vectors/decisions.json has the same rules.
+# Decides whether a database error leads to another attempt or to a 503.
+# tests/vectors/decisions.json has the same rules.
 require 'pg_idempotency/errors'
 require 'pg_idempotency/failure'
 

@@ -1,4 +1,4 @@
-# The option routes: checks it, and finds the rules for a request.
+# Validates the option routes, and finds the rules that apply to a request.
 require 'active_support/duration'
 require 'pg_idempotency/fingerprint/body'
 require 'pg_idempotency/pattern'

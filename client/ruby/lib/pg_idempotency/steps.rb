@@ -1,4 +1,4 @@
-# Handlers in steps. Each step is a keyed transaction whose result is stored.
+# Runs a handler in steps. Each step is a transaction that stores its result for retries.
 require 'active_support/json'
 require 'pg_idempotency/earlier_records'
 require 'pg_idempotency/limits'
@@ -8,7 +8,7 @@ require 'pg_idempotency/retry'
 class PgIdempotency
   # The steps of one run of a handler.
   class Steps
-    # Raised when the server answers a step with a response for the whole request.
+    # Ends the request when the SQL functions answer a step with a response for the client.
     class Refusal < StandardError
       attr_reader :reply
 
@@ -18,7 +18,8 @@ class PgIdempotency
       end
     end
 
-    # The value of a step. It has the methods of Response that KeyedTransaction needs.
+    # The value that a step returns. Result has the methods of Response that KeyedTransaction calls,
+    # so that a step is stored in the same way as a response.
     class Result
       attr_reader :content, :value
 
@@ -33,7 +34,7 @@ class PgIdempotency
       def unrouted? = false
     end
 
-    # The steps on an excluded route. Each has its own transaction, and nothing is stored.
+    # Runs the steps on an excluded route. Each step has its own transaction, and is not stored.
     class Unkeyed
       def initialize(options)
         @options = options
@@ -52,7 +53,7 @@ class PgIdempotency
     # The exception that ends the request, even if the handler rescues it.
     attr_reader :ending
 
-    # transaction is the Transaction of the request, which the first step ends.
+    # transaction is the request's own Transaction, which is rolled back when the first step begins.
     def initialize(keyed, transaction, lease, log, env)
       @keyed = keyed
       @transaction = transaction
@@ -69,11 +70,13 @@ class PgIdempotency
       outcome = @keyed.for_step(Request.text(name)).run(EarlierRecords.of_step(@env)) do |attempt|
         attempt.transaction.lend { Result.new(block.call) }
       end
-      @lease.check_session # the step may have committed although its connection was lost
+      # The step may have committed although its connection was lost. If the application had
+      # prepared that connection, as for a tenant, the handler must not go on with a new one.
+      @lease.check_session
       value_of(outcome)
     rescue StandardError => e
-      # These errors end the request even if the handler rescues them, because a response that
-      # follows from them must not be stored.
+      # Refused, and an error that leads to a 503, end the request even if the handler rescues them,
+      # because the response that the handler would then make must not be stored.
       stop(e) if e.is_a?(Refused) || Retry.unavailable?(e)
       raise
     end

@@ -1,4 +1,4 @@
-# The calls of the SQL functions, and their replies.
+# Builds the calls of the SQL functions, such as idempotency_open, and reads their replies.
 require 'json'
 require 'pg_idempotency/check_statements'
 require 'pg_idempotency/driver'
@@ -6,7 +6,7 @@ require 'pg_idempotency/failure'
 require 'pg_idempotency/turns'
 
 class PgIdempotency
-  # The installation in the database of one pool.
+  # A Store stands for the installed functions and tables in the database of one connection pool.
   class Store
     MISSING = 'The functions in this database are missing, or older than the gem pg_idempotency. ' \
               'Run "rails generate pg_idempotency:install" and "rails db:migrate", or call ' \

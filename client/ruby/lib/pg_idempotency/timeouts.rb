@@ -1,4 +1,4 @@
-# Stops a controller that is still running in another thread after a timeout has responded for it.
+# Stops a controller that still runs in another thread after a timeout middleware has responded.
 require 'pg_idempotency/compat'
 require 'pg_idempotency/errors'
 

@@ -1,4 +1,4 @@
-# The isolation levels and constraint modes that a handler asks for.
+# Handles the isolation levels and constraint modes that a handler asks for with atomic: true.
 require 'pg_idempotency/sql_text'
 
 class PgIdempotency

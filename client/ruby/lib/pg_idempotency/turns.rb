@@ -1,4 +1,5 @@
-# Lets concurrent retries wait in this process, where they need no connection.
+# A queue for requests with the same key, so that a concurrent retry waits in this process and needs
+# no database connection meanwhile.
 class PgIdempotency
   class Turns
     # Raised if an earlier request with the same name is still running when the wait ends.

@@ -1,4 +1,4 @@
-# The command rails generate pg_idempotency:install.
+# The generator behind `rails generate pg_idempotency:install`, which writes a migration.
 require 'rails/generators'
 require 'rails/generators/active_record'
 require 'pg_idempotency'
@@ -31,8 +31,8 @@ class PgIdempotency
     class_option :database, type: :string, aliases: '--db',
                             desc: 'The database with the keys, if you have several'
 
-    # The name ends with a digest, because a newer gem needs a second migration, and Rails refuses
-    # two with the same name.
+    # The migration's name ends with a digest of the SQL, because a newer gem needs a second
+    # migration, and Rails refuses two migrations with the same name.
     def write_migration
       migration_template 'migration.rb.tt', File.join(
         db_migrate_path, "install_pg_idempotency_#{Installation.digest}.rb"

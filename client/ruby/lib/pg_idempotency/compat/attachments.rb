@@ -1,4 +1,4 @@
-# Active Storage: keeps the files in the storage in step with the rows of a keyed request.
+# Keeps the files of Active Storage consistent with the rows that a request with a key commits.
 class PgIdempotency
   module Compat
     # A file is uploaded before its row commits, and deleted only after its row is gone for good.

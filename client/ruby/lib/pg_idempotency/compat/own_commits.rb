@@ -1,4 +1,4 @@
-# The private names of Active Record and Action Dispatch that own commits use.
+# The private names of Active Record and Action Dispatch that the gem uses with atomic: false.
 require 'pg_idempotency/compat'
 
 class PgIdempotency

@@ -1,5 +1,6 @@
-# From Rails 8.2 on, Active Record sends a statement in one call of the gem pg, and reads its result
-# in another. This file overrides a private method, so check it for each new version of Rails.
+# Makes Active Record run each statement in one call of the gem pg. From Rails 8.2 on, it would send
+# the statement in one call and read the result in another. This file overrides a private method, so
+# check it for each new version of Rails.
 require 'delegate'
 require 'pg_idempotency/compat'
 require 'pg_idempotency/current'

@@ -1,5 +1,5 @@
-# Canonical JSON (RFC 8785). JSON.parse cannot read it for us: it accepts comments, duplicate
-# members and lone surrogates, and each version of it accepts other things.
+# Converts JSON to its canonical form (RFC 8785). We cannot use JSON.parse, because it accepts
+# comments, duplicate members and lone surrogates, and its versions differ in what they accept.
 require 'strscan'
 require 'pg_idempotency/fingerprint/canonical_number'
 

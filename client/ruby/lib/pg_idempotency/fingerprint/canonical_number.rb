@@ -1,4 +1,4 @@
-# A number of JSON as ECMAScript writes the nearest double.
+# Writes a JSON number in canonical form, which is how ECMAScript prints the nearest double.
 class PgIdempotency
   module CanonicalNumber
     SMALL_INTEGER = /\A-?[1-9][0-9]{0,14}\z/

@@ -1,4 +1,4 @@
-# The lines that stand for a form or an upload in the fingerprint.
+# Converts a form or an upload to the lines of text that the fingerprint covers.
 class PgIdempotency
   module FormLines
     ALWAYS_IGNORED = %w[idempotency_key _csrf authenticity_token csrf_token csrfmiddlewaretoken]

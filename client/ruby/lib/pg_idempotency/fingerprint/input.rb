@@ -1,4 +1,4 @@
-# The bytes of a request's body, and the limits on them.
+# Reads the bytes of a request's body, and enforces the limits on its size.
 require 'pg_idempotency/errors'
 
 class PgIdempotency

@@ -1,4 +1,5 @@
-# Reads an upload as a stream. Rack's parser loses repeated names and escapes in file names.
+# Parses a multipart upload as a stream. We cannot use Rack's parser, because it loses repeated
+# field names and the escapes in file names.
 require 'openssl'
 require 'pg_idempotency/fingerprint/input'
 

@@ -1,4 +1,5 @@
-# Repeats a call after the response has left, while the database is away.
+# Repeats a database call in a background thread for as long as a minute, while PostgreSQL is
+# unavailable, so that the response need not wait.
 require 'concurrent'
 require 'pg_idempotency/current'
 require 'pg_idempotency/retry'

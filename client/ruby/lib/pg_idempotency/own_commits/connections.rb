@@ -1,4 +1,5 @@
-# Finds a connection for a short transaction of ours, whatever the handler does with its own.
+# Finds a connection on which the gem can commit a statement, even if the handler's connection is
+# busy or broken.
 require 'pg_idempotency/compat/own_commits'
 require 'pg_idempotency/driver'
 require 'pg_idempotency/failure'

@@ -1,4 +1,5 @@
-# Marks the key before Rails has an effect outside of the database, and follows work into pools.
+# Marks the key before Rails has an effect outside of the database, such as a job or an email. Also
+# makes a task in a thread pool belong to the request that has posted the task.
 require 'concurrent'
 require 'pg_idempotency/compat/own_commits'
 require 'pg_idempotency/current'

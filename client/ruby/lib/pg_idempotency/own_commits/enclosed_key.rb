@@ -1,4 +1,4 @@
-# A key that is claimed inside of a transaction of the application, such as that around a test.
+# A key that is claimed inside of the application's transaction, as in a transactional test.
 require 'pg_idempotency/own_commits/watcher'
 require 'pg_idempotency/store'
 

@@ -1,4 +1,4 @@
-# Tells the attempt when its handler gets no connection, from a pool or from the server.
+# Tells the attempt when its handler fails to get a connection, from a pool or from PostgreSQL.
 require 'pg_idempotency/own_commits/attempt'
 require 'pg_idempotency/own_commits/watcher'
 

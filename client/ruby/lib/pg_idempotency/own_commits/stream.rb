@@ -1,4 +1,5 @@
-# The body of a handler with own commits. A stream reaches the client as it would without a key.
+# Records the response body of a handler with own commits, while a stream still reaches the client
+# as it would without a key.
 require 'stringio'
 require 'pg_idempotency/compat/own_commits'
 require 'pg_idempotency/response'

@@ -1,4 +1,4 @@
-# Decides how one call of the gem pg gets its mark.
+# Decides whether and how to mark the key for one call that a handler makes to the gem pg.
 require 'pg_idempotency/compat/own_commits'
 require 'pg_idempotency/driver'
 require 'pg_idempotency/own_commits/marked_commit'

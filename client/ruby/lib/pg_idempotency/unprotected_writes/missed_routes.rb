@@ -1,4 +1,4 @@
-# Warns if a write with a key succeeds, and has met neither the middleware nor the line idempotent.
+# Warns if a write with a key succeeds without passing through the middleware or `idempotent`.
 require 'concurrent'
 require 'pg_idempotency/compat'
 require 'pg_idempotency/compat/routing'
@@ -11,7 +11,8 @@ require 'pg_idempotency/response'
 require 'pg_idempotency/routes'
 
 class PgIdempotency
-  # The first middleware of a Rails application. It changes neither the request nor the response.
+  # The Railtie makes this the first middleware of the application, so that it sees every request.
+  # It changes neither the request nor the response.
   class MissedRoutes
     MISSED = 'succeeded without protection, because its key never met pg_idempotency.'.freeze
     EXCLUDE = 'If the route needs no protection, give it the rule exclude: true.'.freeze
@@ -26,12 +27,13 @@ class PgIdempotency
                      'that have the line idempotent.'.freeze
     FORMS = [Body::URLENCODED, Body::UPLOAD].freeze
 
-    # The headers and routes of all options that the application has passed to the gem. A reloaded
-    # controller adds nothing new.
+    # The options header and routes from every use of the middleware or of `idempotent`. Equal
+    # values are kept once, so reloading a controller does not make these collections grow.
     HEADERS = Concurrent::Set.new
     ROUTES = Concurrent::Map.new
 
-    # A function in the option routes is left out, because it may need its own controller.
+    # If the option routes is a function, we do not record it, because the function may work only in
+    # the controller that has declared it.
     def self.declare(options)
       HEADERS << options.header
       ROUTES[options.routes.definition] = options.routes if options.routes.is_a?(Routes)
@@ -54,21 +56,23 @@ class PgIdempotency
 
     private
 
-    # Falls back to the usual header, because in development Rails may not have loaded a controller
-    # with the line idempotent yet.
+    # Looks for Idempotency-Key if no header is declared, because in development Rails may not have
+    # loaded a controller that calls `idempotent` yet.
     def key?(env)
       headers = HEADERS.to_a.presence || [Request::USUAL_HEADER]
       headers.any? { |header| env.key?(Request.variable_of(header)) } || form_key?(env)
     end
 
-    # Only a form that the application has parsed counts, so no body is read for this warning.
+    # Looks only at a form that the application has already parsed, so that we never read a body
+    # just for a warning.
     def form_key?(env)
       fields = Compat.parsed_fields(env)
       fields&.key?(Form::FIELD) && fields[Form::FIELD].present? &&
         FORMS.include?(Rack::Request.new(env).media_type)
     end
 
-    # The method is checked again, because the form field _method can have turned it into GET.
+    # Whether the request was a write that succeeded. The HTTP method is checked again, because the
+    # form field _method can have turned a POST into a GET.
     def write?(env, status)
       return false if SAFE_METHODS.include?(env['REQUEST_METHOD']) || Compat.error_page?(env)
       return false if env.key?('warden.options') # Devise has refused the user
@@ -76,14 +80,15 @@ class PgIdempotency
       Response.success?(status) && (status < 300 || !redirected_before_route?(env))
     end
 
-    # A redirect from a middleware, or in place of a protected route, leads to a login or to another
-    # host, and the route has not run.
+    # Whether a redirect comes from a middleware, or in place of a protected route. Such a redirect
+    # leads to a login or to another host, so the route has not run and needs no warning.
     def redirected_before_route?(env)
       Compat.path_parameters(env).empty? || protected_route?(env)
     end
 
-    # Whether other requests for this path may meet the gem, such as those of signed-in users. A
-    # middleware can have responded before the router, or a constraint has chosen another route.
+    # Whether the gem may protect other requests for this path, such as those of signed-in users.
+    # This request can have missed the gem because a middleware responded before the router, or
+    # because a constraint chose another route.
     def protected_route?(env)
       return true if calls_idempotent?(env)
 
@@ -108,7 +113,8 @@ class PgIdempotency
       ROUTES.values.any? { |routes| routes.rules_for(*request).exclude }
     end
 
-    # The rule exclude would silence the warning, but also take the protection from such a route.
+    # For a protected route we do not suggest the rule exclude, because that rule would remove the
+    # protection along with the warning.
     def warn_of(env)
       Log.new(env).warn([MISSED, remedy(env), *(EXCLUDE unless protected_route?(env))].join(' '))
     end

@@ -1,7 +1,8 @@
-# Says in the log why a key had no effect, when principal has found no user for it.
+# Warns that a request with a key ran unprotected, because the option principal returned no user.
 class PgIdempotency
-  # Either the request comes from a visitor, or the application authenticates it after the gem has
-  # run. The key is not claimed late, because a replay would run the first part of the handler.
+  # Either the request comes from an anonymous visitor, or the application authenticates it only
+  # after the gem has run. We do not claim the key at that later point, because the part of the
+  # handler before the claim would run again for every replay.
   class MissingUser
     VISITOR = 'which has no effect, because principal returned nil. To protect visitors too, ' \
               'return their id from the option guest.'.freeze
@@ -16,7 +17,7 @@ class PgIdempotency
     MOVE_LINE = 'Authenticate in a before_action, and repeat this line below it, with all your ' \
                 'options: idempotent principal: -> { current_user&.id }.'.freeze
 
-    # remedy says how to claim the key after the authentication.
+    # remedy is advice for the log: how to move the claim of the key after the authentication.
     def initialize(env, options, log, remedy)
       @env = env
       @options = options
@@ -24,8 +25,8 @@ class PgIdempotency
       @late_user = "#{LATE_USER} #{remedy} #{LOGIN}"
     end
 
-    # Call explain after a success. Once a route has had a late user, principal is not asked again,
-    # so a visitor can no longer be told from such a user.
+    # Logs the warning, after a successful response. Once we have logged that a route authenticates
+    # too late, we do not call principal again, so that route gets no warning about visitors.
     def explain
       return if @log.warned?(@late_user)
 
@@ -34,8 +35,8 @@ class PgIdempotency
 
     private
 
-    # Whether principal finds a user now. The response already exists, so nothing that principal
-    # raises or throws may replace it.
+    # Whether principal finds a user now that the handler has run. The response already exists, so
+    # we ignore whatever principal raises, and what Warden throws.
     def user_now?
       catch(:warden) do
         user = @options.principal&.call(@env)
