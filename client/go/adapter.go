@@ -19,9 +19,9 @@ type AtMostOnce struct {
 	routesWithoutUser, routesWithCookie routeSet
 }
 
-// New returns a middleware that keeps its keys in the database of this pool, whose driver is pgx
-// or lib/pq. No handler may use the pool, or handlers that hold all of its connections would wait
-// for each other. New does not connect.
+// New returns a middleware that stores its keys through the given pool, whose driver is pgx or
+// lib/pq. Handlers must not use that pool: if they held all of its connections, they would wait for
+// each other. New does not connect.
 func New(keys *sql.DB, options Options) *AtMostOnce {
 	if options.BodyLimit <= 0 {
 		options.BodyLimit = DefaultBodyLimit
@@ -29,11 +29,12 @@ func New(keys *sql.DB, options Options) *AtMostOnce {
 	return &AtMostOnce{options: options, store: store{pool: keys}}
 }
 
-// Wrap protects a handler of net/http. It belongs after your authentication and compression. It
-// panics if [Options.Principal] is missing.
+// Wrap protects a net/http handler. Put it after your authentication and compression middleware.
+// Wrap panics if [Options.Principal] is missing.
 //
-// The handler has to write a response or call WriteHeader. Otherwise an outer middleware may still
-// send an error, so retries get outcome_unknown, unless [AtMostOnce.WrapServer] is around both.
+// The handler has to write a response or call WriteHeader. If it does neither, Wrap cannot know the
+// status, because an outer middleware may still send an error, so retries get a 409
+// outcome_unknown. That does not apply if [AtMostOnce.WrapServer] is around all middleware.
 func (once *AtMostOnce) Wrap(handler http.Handler) http.Handler {
 	if once.options.Principal == nil {
 		panic("idempotency: Wrap needs Options.Principal")
@@ -48,12 +49,13 @@ func (once *AtMostOnce) Wrap(handler http.Handler) http.Handler {
 	})
 }
 
-// WrapServer goes around a whole framework, so that it can store all that the framework writes,
-// such as the response to a returned error. It protects only the requests that reach
-// [AtMostOnce.Claim] or [AtMostOnce.Wrap], and logs the other routes that succeed with a key.
+// WrapServer wraps a whole framework, so that it can store everything that the framework writes,
+// such as the response to an error that a handler has returned. It protects only the requests that
+// reach [AtMostOnce.Claim] or [AtMostOnce.Wrap], and logs other routes that succeed with a key.
 //
-// Its type is deliberately not that of a middleware. Inside of a framework, it would take an error
-// that has not been written yet for an empty 200.
+// WrapServer returns an http.HandlerFunc so that you cannot register it as middleware by mistake.
+// Inside of a framework, it would finish before the framework has written the response to a
+// handler's error, and would store an empty 200 instead.
 func (once *AtMostOnce) WrapServer(server http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		once.serve(w, r, server, true)
@@ -64,8 +66,8 @@ func (once *AtMostOnce) WrapServer(server http.Handler) http.HandlerFunc {
 // in a middleware after your authentication, inside of [AtMostOnce.WrapServer]. If it returns
 // false, stop the request: WrapServer then sends a replay or a refusal.
 //
-// Claim reads the whole body, and replaces r.Body with a copy. It returns true for a request
-// without a key or without a user, and for one that it has claimed before.
+// Claim reads the whole body, and replaces r.Body with a copy. It also returns true if the request
+// has no key or no user, or if an earlier call has claimed the key for this request.
 func (once *AtMostOnce) Claim(w http.ResponseWriter, r *http.Request, principal string) bool {
 	if !hasKey(r) {
 		return true
@@ -83,9 +85,10 @@ func (once *AtMostOnce) Claim(w http.ResponseWriter, r *http.Request, principal 
 	return false
 }
 
-// Shutdown waits for the keys that are being closed in the background, because PostgreSQL was away
-// when their requests ended. That takes about a minute at most. Call it after the Shutdown of your
-// HTTP server, and before you close the pool. If the context ends first, it returns that error.
+// Shutdown waits for the keys that are being closed in the background, because PostgreSQL was
+// unavailable when their requests ended. The wait takes about a minute at most. Call Shutdown after
+// that of your HTTP server, and before you close the pool. If the context ends first, Shutdown
+// returns the context's error.
 func (once *AtMostOnce) Shutdown(ctx context.Context) error {
 	return once.background.wait(ctx)
 }
@@ -115,7 +118,8 @@ func hasKey(r *http.Request) bool {
 	return keyOf(r) != ""
 }
 
-// keyOf joins several header lines into a list, which PostgreSQL refuses.
+// keyOf returns the header Idempotency-Key. A request that repeats the header has to be refused, so
+// keyOf joins the values with commas, and idempotency_open refuses such a list.
 func keyOf(r *http.Request) string {
 	return strings.Join(r.Header.Values("Idempotency-Key"), ",")
 }

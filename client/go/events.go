@@ -1,4 +1,4 @@
-// The events for an application's metrics and alerts. They mean the same in all of our libraries.
+// The events for an application's metrics and alerts, which mean the same in all of our libraries.
 
 package idempotency
 
@@ -14,7 +14,7 @@ type EventKind string
 const (
 	Started   EventKind = "started"    // the key is claimed, and the handler runs
 	Stored    EventKind = "stored"     // retries will get the handler's response
-	NotStored EventKind = "not_stored" // retries will run, or be refused
+	NotStored EventKind = "not_stored" // no response is stored, so a retry runs or is refused
 	Replayed  EventKind = "replayed"   // the client got a stored response
 	Refused   EventKind = "refused"    // the client got a 4xx because of its key
 	Failed    EventKind = "failed"     // the package has failed, or an outcome is unknown
@@ -27,11 +27,13 @@ type Event struct {
 	// Action is the method and the path, such as "POST /orders".
 	Action string
 
-	// Status is that of the response. It is 0 for Started, and for an error after the response.
+	// Status is the HTTP status of the response. It is 0 for Started, and for a Failed event that
+	// does not change the response.
 	Status int
 
-	// Detail is the problem's code for Refused, such as "request_in_progress". For Failed, it is
-	// "outcome_unknown" if a person has to settle the key, and otherwise the reason.
+	// Detail depends on Kind. For Refused, it is the code in the problem response, such as
+	// "request_in_progress". For Failed, it is "outcome_unknown" if a person has to release or
+	// resolve the key, and otherwise the text of the error.
 	Detail string
 }
 
@@ -51,7 +53,8 @@ func actionOf(r *http.Request) string {
 	return r.Method + " " + r.URL.EscapedPath()
 }
 
-// event survives a panic of the callback, which would leave a key open or end the process.
+// event calls OnEvent. It recovers from a panic in OnEvent, because the panic would leave a key
+// open or end the process.
 func (r reporter) event(kind EventKind, status int, detail string) {
 	if r.onEvent == nil {
 		return
@@ -64,7 +67,7 @@ func (r reporter) event(kind EventKind, status int, detail string) {
 	r.onEvent(Event{Kind: kind, Action: r.action, Status: status, Detail: detail})
 }
 
-// refusal reports a replay or a problem with the key, and returns it.
+// refusal reports that the client gets a replay or a refusal, and returns the reply unchanged.
 func (r reporter) refusal(sent reply) reply {
 	if sent.isReplay() {
 		r.event(Replayed, sent.status, "")
@@ -74,7 +77,7 @@ func (r reporter) refusal(sent reply) reply {
 	return sent
 }
 
-// failure reports an error before the handler, and returns the response for it.
+// failure reports an error that keeps the handler from running, and returns a 500 or 503 for it.
 func (r reporter) failure(err error) reply {
 	sent := problem(500, "internal_error", "The request could not be processed.")
 	if helpsLater(err) {

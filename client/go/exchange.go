@@ -11,24 +11,25 @@ import (
 	"unicode/utf8"
 )
 
-// An exchange is one request with a key. It begins outside of the framework, where it can see the
-// whole response, and changes nothing until a middleware knows the user and calls claim.
+// An exchange handles one request with a key. It is created outside of the framework, where it can
+// see the whole response, and changes nothing until a middleware knows the user and calls claim.
 type exchange struct {
 	once        *AtMostOnce
 	original    *http.Request
-	request     *http.Request // as the exchange has passed it on
+	request     *http.Request // the handler's copy of original, with the exchange in its context
 	response    *heldResponse
 	hangUp      *hangUp
-	isOutermost bool // whether nobody can respond after the exchange
+	isOutermost bool // true for WrapServer: no outer middleware will write a response
 
-	// Behind http.TimeoutHandler, claim runs in a goroutine that can outlive the request.
+	// lock guards the fields below, because behind http.TimeoutHandler the method claim runs in
+	// another goroutine, which can outlive the request.
 	lock           sync.Mutex
 	claimWasCalled bool
 	hasEnded       bool
 	result         *claimResult
 }
 
-// A claimResult is the result of a claim. It has either an attempt that may run, or a reply to send.
+// A claimResult has either an attempt whose handler may run, or a reply to send instead.
 type claimResult struct {
 	attempt *attempt
 	reply   reply
@@ -59,7 +60,8 @@ func exchangeOf(r *http.Request) *exchange {
 	return e
 }
 
-// serve does not recover, so a panic closes the key and then goes on with its stack.
+// serve runs the handler and then ends the exchange. If the handler panics, the deferred call still
+// closes the key. We do not call recover, so the panic keeps its original stack trace.
 func (e *exchange) serve(handler http.Handler) {
 	hasReturned := false
 	defer func() { e.end(hasReturned) }()
@@ -95,7 +97,9 @@ func (e *exchange) claim(w http.ResponseWriter, r *http.Request, user string, ru
 		return false
 	}
 	if result.attempt == nil {
-		w.WriteHeader(result.reply.status) // only for the framework's log, since the response drops it
+		// This status is only for the framework's access log. heldResponse discards it, and the
+		// method end sends the real reply.
+		w.WriteHeader(result.reply.status)
 		return false
 	}
 	r.Body = result.body.reader()
@@ -124,14 +128,17 @@ func (e *exchange) open(r *http.Request, user string, body *requestBody) (*attem
 	if opened.next != "run" {
 		return nil, report.refusal(opened)
 	}
-	if err := r.Context().Err(); err != nil { // the handler would fail, and use the key up
+	// If the request's context has already ended, the handler would fail, and retries would get
+	// outcome_unknown. So we free the key and do not run the handler.
+	if err := r.Context().Err(); err != nil {
 		attempt.free()
 		return nil, report.failure(temporaryError{err})
 	}
 	return attempt, reply{}
 }
 
-// accept hands the result to end. It returns false if the request has ended meanwhile.
+// accept saves the result of the claim for the method end, and holds back or discards the response
+// from now on. It returns false if the request has ended during the claim.
 func (e *exchange) accept(result *claimResult) bool {
 	e.lock.Lock()
 	defer e.lock.Unlock()
@@ -188,7 +195,10 @@ func (e *exchange) close(result *claimResult, hasReturned bool) {
 	if closed.next == "stored" && !ending.Secret {
 		e.once.logDroppedCookie(result.request, recorded)
 	}
-	if closed.next == "watch" && isSilent { // the mark is lost, so there must be no 200
+	// idempotency_close says "watch" here if a crash of PostgreSQL has lost the mark, or an
+	// operator has ended the attempt. The writes may be lost, so net/http must not send its default
+	// 200.
+	if closed.next == "watch" && isSilent {
 		closed = problem(409, outcomeUnknown, "Check whether the request took effect.")
 	}
 	if closed.problemCode() != "" && e.response.takeBack() {
@@ -198,12 +208,14 @@ func (e *exchange) close(result *claimResult, hasReturned bool) {
 	e.response.release(closed)
 }
 
-// endingOf turns what the handler has done into the facts for idempotency_close.
+// endingOf describes the handler's response or panic for idempotency_close.
 func endingOf(response recording, rules Rules, hasReturned bool) ending {
 	if !hasReturned {
 		return ending{Status: 500, Temporary: slices.Contains(rules.TemporaryStatuses, 500)}
 	}
-	if response.status == 0 { // this may become a 200, so it must never free the key
+	// The handler has written nothing, so net/http may still send the client a 200. We record a 500
+	// that is never temporary, because the retry of a success must not run.
+	if response.status == 0 {
 		return ending{Status: 500}
 	}
 	end := ending{Status: response.status}
@@ -222,8 +234,8 @@ func endingOf(response recording, rules Rules, hasReturned bool) ending {
 	return end
 }
 
-// removeUploads removes the files of ParseMultipartForm. net/http does that only for its own
-// request, and the handler has parsed a copy.
+// removeUploads removes the temporary files of ParseMultipartForm. net/http removes them only for
+// the original request, but the handler has parsed a copy of that request.
 func (e *exchange) removeUploads(r *http.Request) {
 	if r.MultipartForm != nil && r.MultipartForm != e.original.MultipartForm {
 		_ = r.MultipartForm.RemoveAll()

@@ -1,4 +1,4 @@
-// What an application can set.
+// The options of the middleware, and the rules for single routes.
 
 package idempotency
 
@@ -14,15 +14,15 @@ type Options struct {
 	// [AtMostOnce.Wrap] needs this option, while [AtMostOnce.Claim] gets the id as an argument.
 	Principal func(*http.Request) string
 
-	// Routes returns the rules for a request with a key. Without it, no request has any.
+	// Routes returns the rules for a request with a key. If Routes is nil, no rules apply.
 	Routes func(*http.Request) Rules
 
-	// BodyLimit is the size in bytes above which a request with a key gets a 413. A body above
-	// 1 MiB waits in a temporary file. The default is [DefaultBodyLimit].
+	// BodyLimit is the size in bytes above which a request with a key gets a 413. The default is
+	// [DefaultBodyLimit]. A body above 1 MiB is buffered in a temporary file.
 	BodyLimit int64
 
-	// OnEvent gets each event, for your metrics and alerts. It can be called after the response.
-	// Failures also go to the standard logger, because a person has to act.
+	// OnEvent gets each event, for your metrics and alerts. It can be called after the response has
+	// been sent. Failures also go to the standard logger, because a person has to act on them.
 	OnEvent func(Event)
 }
 
@@ -35,6 +35,7 @@ type Rules struct {
 	OneTimeSecret bool
 
 	// TemporaryStatuses are statuses from 400 to 599 that free the key, as 401, 428 and 429 always
-	// do. The retry then runs, and repeats whatever the handler has written. 500 includes panics.
+	// do. The retry then runs, and repeats whatever the handler has written. If you list 500, a
+	// panic frees the key too.
 	TemporaryStatuses []int
 }
