@@ -82,8 +82,8 @@ public final class AtMostOnceFilter implements Filter, AutoCloseable {
   }
 
   /**
-   * Waits up to a minute for the keys that could not be closed while PostgreSQL was away. Close the
-   * pool only afterwards.
+   * Waits up to a minute for the keys that are being closed in the background, because PostgreSQL
+   * was unavailable when their requests ended. Close the pool only after this method has returned.
    */
   @Override
   public void close() {

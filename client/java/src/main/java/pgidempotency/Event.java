@@ -7,30 +7,30 @@ import java.util.Locale;
  *
  * @param kind what has happened
  * @param action the method and the path, such as {@code POST /orders/7}
- * @param status that of the response, or 0 if there is none yet
- * @param detail the problem's code for {@link Kind#REFUSED}, the reason for {@link Kind#FAILED},
- *     and otherwise empty
+ * @param status the HTTP status of the response, or 0 if there is no response yet
+ * @param detail for {@link Kind#REFUSED}, the code in the problem response, such as {@code
+ *     request_in_progress}. For {@link Kind#FAILED}, the reason for the failure. Otherwise empty.
  */
 public record Event(Kind kind, String action, int status, String detail) {
   /** The kinds of events, which mean the same in all of our libraries. */
   public enum Kind {
-    /** The key is free, so the handler runs. */
+    /** The filter has claimed the key, and the handler runs. */
     STARTED,
     /** The response was stored for retries. */
     STORED,
-    /** The response was not stored. */
+    /** No response was stored, so a retry either runs the handler again or is refused. */
     NOT_STORED,
     /** A retry got the stored response. */
     REPLAYED,
-    /** The key caused a 4xx. */
+    /** The client got a 4xx from the filter, for example because its key is still in use. */
     REFUSED,
-    /** The filter repeats a statement, as after a deadlock. */
+    /** The filter repeats one of its own SQL statements, for example after a deadlock. */
     RETRIED,
-    /** The connection was lost, so the filter cannot tell yet whether its commit arrived. */
+    /** The database connection was lost, so the filter cannot tell yet whether it has committed. */
     IN_DOUBT,
     /**
      * The filter sent a 500 or 503. With the detail {@code outcome_unknown}, a handler has failed,
-     * and a person has to settle its key.
+     * and a person has to release or resolve its key.
      */
     FAILED;
 

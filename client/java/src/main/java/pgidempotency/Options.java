@@ -28,7 +28,7 @@ public final class Options {
   ToIntFunction<Throwable> statusOfException = exception -> 500;
   Consumer<Event> onEvent = event -> {};
 
-  /** Makes the default options. */
+  /** Makes options that protect every write with a key from an authenticated user. */
   public Options() {}
 
   private static String nameOfPrincipal(HttpServletRequest request) {
@@ -37,7 +37,8 @@ public final class Options {
   }
 
   /**
-   * Says who has sent a request. The default is the name of {@code getUserPrincipal()}.
+   * Sets the function that identifies a request's user, so that two users with the same key never
+   * get each other's response. The default is the name of {@code getUserPrincipal()}.
    *
    * @param userId returns the user's id. If that is null or empty, the request is not protected.
    * @return these options
@@ -48,8 +49,8 @@ public final class Options {
   }
 
   /**
-   * Limits the body of a request with a key, which gets a 413 if it is longer. The default is 2
-   * GiB. A body above 1 MiB waits for its handler in a temporary file.
+   * Sets the longest body that a request with a key may have. A longer body gets a 413. The default
+   * is 2 GiB. A body above 1 MiB is buffered in a temporary file.
    *
    * @param bytes the longest body
    * @return these options
@@ -87,8 +88,8 @@ public final class Options {
   }
 
   /**
-   * Adds errors that are never stored. After one of them the retry runs, even if the handler has
-   * written. The status 500 includes exceptions.
+   * Adds error statuses that free the key and are never stored. The retry then runs, even if the
+   * handler has written. If you list 500, an exception frees the key too.
    *
    * @param routes tells whether the statuses are temporary for a request
    * @param statuses each from 400 to 599
@@ -109,7 +110,7 @@ public final class Options {
   /**
    * Names the exceptions that an earlier filter turns into a 4xx, so that they do not count as
    * unknown outcomes. The exception still goes on to that filter, and a retry gets the container's
-   * error page for the status. In Spring Boot, those of Spring Security are known already.
+   * error page for the status. In Spring Boot, Spring Security's exceptions are known already.
    *
    * @param status returns the 4xx for an exception or for one of its causes, and otherwise 500
    * @return these options

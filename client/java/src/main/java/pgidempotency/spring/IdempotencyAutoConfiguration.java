@@ -14,8 +14,8 @@ import pgidempotency.AtMostOnceFilter;
 import pgidempotency.Options;
 
 /**
- * Registers {@link AtMostOnceFilter}, unless the application has such a bean. The filter takes the
- * bean {@link Options} if there is one, with the {@link IdempotencyProperties} on top.
+ * Registers {@link AtMostOnceFilter}, unless the application has such a bean. The filter uses the
+ * application's {@link Options} bean if there is one, and adds the {@link IdempotencyProperties}.
  */
 @AutoConfiguration
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
@@ -33,7 +33,7 @@ public final class IdempotencyAutoConfiguration {
     return KeyPool.like(pools.getIfUnique(), properties.poolSize());
   }
 
-  /** A filter without an order comes last, so Spring Security has authenticated the request. */
+  /** This filter has no order, so it runs last, after Spring Security has authenticated. */
   @Bean
   AtMostOnceFilter idempotencyFilter(
       KeyPool pool, IdempotencyProperties properties, ObjectProvider<Options> ownOptions) {

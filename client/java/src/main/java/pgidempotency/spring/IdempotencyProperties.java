@@ -13,7 +13,7 @@ import org.springframework.util.unit.DataSize;
  * @param enabled whether the filter is registered
  * @param exclude the routes that the filter ignores
  * @param oneTimeSecret the routes whose responses stay out of the database
- * @param temporaryStatuses the errors, on all routes, after which a retry runs
+ * @param temporaryStatuses the error statuses that free the key on all routes, so a retry runs
  * @param bodyLimit the longest body of a request with a key, or null for the default
  * @param poolSize the number of connections that the filter may open
  */

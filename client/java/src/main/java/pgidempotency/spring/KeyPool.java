@@ -4,7 +4,10 @@ import com.zaxxer.hikari.HikariDataSource;
 import java.sql.SQLException;
 import javax.sql.DataSource;
 
-/** The filter's own pool. As a bean of the type DataSource, it would replace the application's. */
+/**
+ * The filter's own connection pool. This record wraps the pool, because Spring Boot would not
+ * create the application's DataSource if our pool were a bean of that type.
+ */
 record KeyPool(HikariDataSource connections) implements AutoCloseable {
   private static final int CONNECTION_TIMEOUT_MILLISECONDS = 2000;
 

@@ -4,8 +4,9 @@ import org.springframework.security.access.AccessDeniedException;
 import org.springframework.security.core.AuthenticationException;
 
 /**
- * Spring Security turns its exceptions, such as that of {@code PreAuthorize}, into responses only
- * after they have passed our filter. This class is loaded only if Spring Security is there.
+ * Tells the filter which status an exception of Spring Security will get, such as 403 for a failed
+ * {@code PreAuthorize}. Spring Security makes the response only after the exception has passed our
+ * filter. This class is loaded only if Spring Security is on the class path.
  */
 final class SecurityExceptions {
   private SecurityExceptions() {}
