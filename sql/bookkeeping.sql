@@ -1,10 +1,10 @@
 -- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
--- idempotency_mark asks this in both installations, because such a transaction counts as a read.
+-- idempotency_mark asks in both installations, because such a transaction counts as a read.
 --
 -- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, even
 -- if a trigger, a rule or a foreign key has made the write. So the locks name each table that was
--- written. They can name more tables, as after an UPDATE of no rows, and then the transaction
--- marks.
+-- written. They can name more tables, as after an UPDATE of no rows, which at worst causes a
+-- needless mark.
 
 -- path is the caller's search path, so that a table's name means what it means to the application.
 CREATE FUNCTION @extschema@.idempotency_wrote_only(
@@ -36,7 +36,8 @@ BEGIN
       LIMIT 1)
     FROM string_to_table(tables, ',') AS entry, CAST(parse_ident(entry) AS name[]) AS parts);
 
-  -- An index, a TOAST table, a sequence or a view is locked along with the table that gets the row.
+  -- Locks on indexes, TOAST tables, sequences and views are ignored, because a write that stores a
+  -- row also locks the table itself.
   SELECT bool_and(
     l.mode = 'RowExclusiveLock'
     AND listed && (l.relation || ARRAY(SELECT pg_partition_ancestors(l.relation)::oid)))
@@ -50,8 +51,9 @@ BEGIN
     RETURN false;
   END IF;
 
-  -- A change of a catalog, as by GRANT, keeps no lock, so we read the statistics counters. They can
-  -- include the session's transactions of the last seconds, which at worst causes a needless mark.
+  -- A change of a system catalog, as by GRANT, keeps no lock, so we read the statistics counters.
+  -- The counters can include the session's transactions of the last seconds, which at worst causes
+  -- a needless mark.
   RETURN current_setting('track_counts')::boolean AND NOT EXISTS (
     SELECT FROM pg_class
     WHERE oid < first_user_object AND relkind = 'r'

@@ -1,6 +1,10 @@
--- The comments of the public routines that each installation implements in its own way. All other
--- routines have their comment below their definition. docs/sql.md is generated from the comments.
--- idempotency_key_of_header is not here, because it has a second argument only in PL/pgSQL.
+-- The COMMENT ON statements of the public routines that each installation implements in its own
+-- way. All other routines have their comment below their definition. docs/sql.md is generated from
+-- the comments.
+--
+-- Both installations run this file, so a routine needs the same signature in both to be listed
+-- here. idempotency_key_of_header is missing because only its PL/pgSQL version has a second
+-- argument.
 
 COMMENT ON FUNCTION @extschema@.idempotency_begin(
   uuid, uuid, text, bytea, interval, timestamptz) IS

@@ -1,5 +1,6 @@
--- Stores and replays the cookies that a route names in replay_cookies. They are kept in the member
--- "cookies" of the stored response, apart from its headers, so only a library that asks gets them.
+-- Stores and replays the cookies that a route names in replay_cookies. The cookies are kept in the
+-- member "cookies" of the stored response, and not among its headers, so only a library that passes
+-- replay_cookies gets them.
 --
 -- Both installations call these functions, with the privileges of their own caller.
 
@@ -22,7 +23,9 @@ BEGIN
   EXECUTE format('SELECT response_status, response_body FROM %s WHERE %s', keys, of_key)
   INTO status, body
   USING principal, id;
-  IF status > 0 THEN -- plain JSON has no place for cookies, so store the whole response instead
+  IF status > 0 THEN
+    -- A positive status means that response_body is only the JSON body, which has no place for
+    -- cookies. So convert the row to the form with a negative status, which has headers and body.
     body := jsonb_strip_nulls(jsonb_build_object('headers', headers, 'body', body::text));
   END IF;
   EXECUTE format('UPDATE %s SET response_status = $3, response_body = $4 WHERE %s', keys, of_key)

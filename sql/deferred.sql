@@ -1,13 +1,14 @@
--- Checks deferred constraints where a handler would have committed. Releasing a savepoint does not
--- check them, and SET CONSTRAINTS ALL cannot be taken back, so we name the constraints of the
--- tables that were written. Both installations have these functions.
+-- Checks deferred constraints at the point where a handler would have committed. Releasing a
+-- savepoint does not check them, and SET CONSTRAINTS ALL cannot be taken back, so we check the
+-- constraints of the written tables by name. Both installations have these functions.
 --
 -- In the extension, idempotency_check_deferred calls idempotency_check_by_name only if some
 -- deferrable constraint is not INITIALLY DEFERRED, and is otherwise nearly free. A database without
 -- any deferrable constraint gets no check at all.
 
--- This procedure has no SET clause, because the triggers need the handler's settings. It calls
--- nothing of ours, because a role without privileges on our schema runs its text in a DO block.
+-- This procedure has no SET clause, because the application's triggers need the handler's settings.
+-- It calls no other function of pg_idempotency, because a role without privileges on our schema
+-- runs the procedure's source in a DO block (see idempotency_check_statement).
 CREATE PROCEDURE @extschema@.idempotency_check_by_name(every boolean)
 LANGUAGE plpgsql
 AS $$
@@ -26,9 +27,9 @@ BEGIN
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     has_counters := current_setting('track_counts')::boolean;
 
-    -- Both pg_trigger and pg_locks can find the written tables, so we read the cheaper one.
-    -- pg_trigger grows with the schema. pg_locks grows with the other transactions, and makes them
-    -- wait.
+    -- The written tables can be found through pg_trigger or through pg_locks, so we read whichever
+    -- is cheaper. pg_trigger grows with the schema. pg_locks grows with the number of other
+    -- transactions, and reading it makes them wait.
     IF every THEN
       tables := ARRAY(SELECT DISTINCT tgrelid FROM pg_trigger WHERE tgdeferrable);
     ELSIF has_counters AND pg_relation_size('pg_trigger')
@@ -103,8 +104,9 @@ BEGIN
     IF names.alike IS NOT NULL THEN
       EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.alike);
     END IF;
-    -- If constraints of one name have different modes, no command can restore those modes, but a
-    -- rollback can. Their checks are then due again, at the latest at the real commit.
+    -- Several constraints can share a name while only some of them are deferred. SET CONSTRAINTS
+    -- cannot restore such a mix, so we check them in a subtransaction and roll it back. PostgreSQL
+    -- then checks these constraints again, at the latest at the real commit.
     IF names.unlike IS NOT NULL THEN
       BEGIN
         EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.unlike);
@@ -113,7 +115,8 @@ BEGIN
         NULL;
       END;
     END IF;
-    EXIT WHEN names.may_write IS NOT TRUE; -- a trigger of the application can make more checks due
+    -- A constraint trigger of the application can write to more tables, so look again after one.
+    EXIT WHEN names.may_write IS NOT TRUE;
   END LOOP;
 
   IF defer_again IS NOT NULL THEN
@@ -134,7 +137,8 @@ LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -148,8 +152,8 @@ BEGIN
   THEN
     RETURN command;
   END IF;
-  -- The handler can switch to a role that may not call the procedure. Every role may read the
-  -- procedure's source, so such a role runs that source in a DO block.
+  -- The handler can switch to a role that may not call idempotency_check_by_name. Every role may
+  -- read the source of that procedure, so such a role runs the source in a DO block.
   RETURN 'DO ' || quote_literal(format($block$
     BEGIN
       IF pg_catalog.has_schema_privilege(%1$L::pg_catalog.oid, 'USAGE')

@@ -8,12 +8,13 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- The caller may not be able to read principals, so a trial INSERT asks the foreign key instead.
+  -- The caller may not be allowed to read principals. So we insert a key on trial, and see whether
+  -- the foreign key refuses it.
   EXECUTE format($query$
     INSERT INTO %s (principal_id, key, action, request_sha256, expires_at)
     VALUES ($1, $2, '', '', '-infinity')$query$, keys)
   USING principal, gen_random_uuid();
-  RAISE SQLSTATE 'IK000'; -- rolls the trial back
+  RAISE SQLSTATE 'IK000'; -- rolls the INSERT back
 EXCEPTION
   WHEN foreign_key_violation THEN RETURN true;
   WHEN OTHERS THEN RETURN false;
@@ -23,13 +24,16 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
 'Internal: whether the table of keys would refuse a key of this principal.';
 
--- claim is null if the caller is a function without a claim, such as idempotency_complete.
+-- Raises an error if a retry could run the handler again after the handler has deleted its own
+-- principal. claim is the value that idempotency_open has returned, or null if the caller does not
+-- get that value, as with idempotency_complete.
 CREATE FUNCTION @extschema@.idempotency_require_no_retry(
   home regnamespace, principal uuid, claim jsonb)
 RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
-SET client_min_messages = error -- the trial warns if it cannot add the principal
+-- idempotency_add_principal is called only on trial here, so hide its warning if it fails.
+SET client_min_messages = error
 AS $$
 DECLARE
   message constant text := 'the request has deleted its own principal';
@@ -50,7 +54,7 @@ BEGIN
       'SELECT %1$s.idempotency_adds_as_owner() OR %1$s.idempotency_add_principal($1)', home)
     INTO retry_can_add
     USING principal;
-    RAISE SQLSTATE 'IK000'; -- rolls the trial back
+    RAISE SQLSTATE 'IK000'; -- rolls back the principal that was added on trial
   EXCEPTION WHEN SQLSTATE 'IK000' THEN
     NULL;
   END;

@@ -1,9 +1,10 @@
 -- The part of the cleanup that drops empty partitions. Only the extension has it.
 
--- A DROP needs a moment without any request, and new requests queue up behind it while it waits. A
--- busy table has no such moment. So this function waits only when four partitions are empty, and
--- notes the attempt in a comment on the newest one. If the wait fails, the function does not wait
--- again until four more partitions are empty.
+-- To drop a partition, we need an exclusive lock on the table of keys, and new requests queue up
+-- behind us while we wait for that lock. So this function normally takes the lock only if it is
+-- free. On a busy table it never is, so the function waits once four partitions are empty, and
+-- records the wait with COMMENT ON the newest empty partition. If the wait fails, the function does
+-- not wait again until four more partitions are empty.
 CREATE FUNCTION idempotency_drop_partitions(keys regclass, wait_ms integer DEFAULT 0)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -15,7 +16,7 @@ DECLARE
   most_at_once constant integer := 50;
   note constant text := 'Empty. idempotency_cleanup has waited in vain to drop it.';
   present text := lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0');
-  unused regclass[] := '{}'; -- the newest first
+  unused regclass[] := '{}'; -- the empty partitions, newest first
   partition regclass;
   waits boolean;
   found_keys boolean;
@@ -52,13 +53,15 @@ BEGIN
       EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', partition);
       EXECUTE format('SELECT EXISTS (SELECT FROM %s)', partition)
       INTO found_keys; -- a late retry may have added a key
-      -- The size also reveals a key that the caller's snapshot does not see.
+      -- A key that the caller's snapshot does not see still shows in the size of the partition.
       IF NOT found_keys AND pg_relation_size(partition) = 0 THEN
         EXECUTE format('DROP TABLE %s', partition);
       END IF;
     END LOOP;
   EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
-    NULL; -- the comment on the newest partition stays, and delays the next wait
+    NULL;
+      -- No lock, so nothing is dropped. If we have waited, the COMMENT ON above stays, and keeps
+      -- the next cleanups from waiting until four more partitions are empty.
   END;
 EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
   NULL; -- another cleanup is at work

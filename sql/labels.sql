@@ -23,20 +23,24 @@ BEGIN
   INTO stored, fingerprint
   USING principal, id;
 
-  -- A step goes by the label alone, because a step's row can have any action: the C++ library of
-  -- 1.2 stored the action of the request there.
+  -- The caller is a step, so the stored row belongs to a client's key if its action begins with a
+  -- label such as "(header) ". The rest of the action proves nothing, because the C++ library of
+  -- 1.2 stored the request's own action in the row of a step.
   IF is_step THEN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
-  -- All other libraries append the step's name to the action. Libraries of 1.2 pass a step's key as
-  -- if it were a header, so either the stored row or the caller can be the step.
+  -- Except for the C++ library of 1.2, libraries append a space and the step's name to the action.
+  -- So if one action extends the other, the longer one belongs to a step. That can be the caller's
+  -- action too, because libraries of 1.2 pass a step's key as if it were a header.
   IF action IS NOT NULL THEN
     RETURN (starts_with(stored, action || ' ')
       OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
   END IF;
 
-  -- idempotency_find_request passes no action. The row is a step if another row is its request.
+  -- idempotency_find_request passes no action to compare with. So we look for the request that the
+  -- stored row would be a step of: a row with the same fingerprint, whose action is the beginning
+  -- of the stored action. A row with a label, or without a space in its action, is never a step.
   IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
     RETURN false;
   END IF;
@@ -55,8 +59,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
 'Internal: whether a client''s key has hit the row of a step, or a step that of a client''s key, '
 'which can happen because a client can compute the key of a step.';
 
--- If was_draft is true and draft is null, nothing was deleted, as when a concurrent request was
--- faster.
+-- Deletes the draft with this key so that a changed form can claim the key, and returns the deleted
+-- row as JSON in draft. If was_draft is true and draft is null, nothing was deleted: the draft has
+-- the same fingerprint, or a concurrent request has deleted it first.
 CREATE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -114,8 +119,8 @@ BEGIN
         action text, request_sha256 bytea, response_status smallint, response_body text,
         resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$, keys)
     USING principal, id, replaced_draft::json;
-  -- The key stays usable if a script has sent the form, because the person still sees that form, or
-  -- if the request had no effect.
+  -- Label the row as a draft, so that the form can use its key again. We do that if a script has
+  -- sent the form, because the person still sees that form, or if the request had no effect.
   ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
     EXECUTE format($query$
       UPDATE %s

@@ -1,8 +1,10 @@
--- Finds the request of a support ticket, and says what has become of it.
+-- Finds a request by its user and key, as given in a support ticket, and says what has become of
+-- it.
 --
--- idempotency_lookup calls this function with the privileges of the table's owner, so it must not
--- call another one of ours. That is why it derives principals and keys by itself, as
--- idempotency_open does with the key_format text. The other formats store their keys alike.
+-- idempotency_lookup runs idempotency_read_request with the privileges of the table's owner. So
+-- idempotency_read_request must not call other functions of pg_idempotency, which the schema's
+-- owner could replace. It therefore derives principals and keys by itself, as idempotency_open does
+-- with the key_format text. A key that another key_format accepts is stored under the same UUID.
 
 CREATE FUNCTION @extschema@.idempotency_read_request(
   keys regclass, silent_since timestamptz, user_id text, header text, tenant text, guest boolean)
@@ -14,7 +16,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   a_uuid constant text := '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
-  -- What idempotency_key makes of the parts in $1.
+  -- This query computes the same UUID as idempotency_key, from the array of parts in $1.
   derive constant text := $query$
     SELECT encode(substr(set_byte(set_byte(hash,
       6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128), 1, 16), 'hex')::uuid
@@ -63,7 +65,8 @@ BEGIN
   ELSE
     EXECUTE derive INTO derived
     USING ARRAY['user', tenant, CASE WHEN is_uuid THEN user_id::uuid::text ELSE user_id END];
-    -- A UUID is usually the principal itself, but an application may derive each principal.
+    -- A user id that is a UUID is usually the principal itself. But an application may hash every
+    -- user id into a principal, so we try both.
     principals := CASE
       WHEN is_uuid AND tenant IS NULL THEN ARRAY[user_id::uuid, derived]
       ELSE ARRAY[derived]
@@ -122,7 +125,8 @@ BEGIN
     WHEN found.is_completed THEN nullif(abs(found.response_status), 102)
     ELSE found.first_status
   END;
-  -- In progress, this column has the attempt's id, which is the permission to mark the key.
+  -- While a key is in progress, resource_id holds the id of the attempt. We hide that id, because
+  -- whoever knows it can mark the key.
   resource_id := CASE WHEN found.is_completed THEN found.resource_id END;
   RETURN NEXT;
 END
@@ -131,5 +135,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_read_request IS
 'Internal: the part of idempotency_lookup that both installations share.';
 
--- Every role may call this function, because it needs the caller's own privileges on the table.
+-- It is safe to let every role call this function, because it runs with the caller's privileges, so
+-- the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_read_request TO PUBLIC;

@@ -1,10 +1,12 @@
--- A crash can lose an asynchronous commit, and a failover can lose any commit that the standby had
--- not received. If a library has seen the mark of its attempt commit, and the key has no mark, the
--- handler's write is gone too. sql/own_commits.sql describes the row of an attempt.
+-- Handles an attempt whose mark was lost. A crash can lose an asynchronous commit, and a failover
+-- can lose any commit that the standby had not received. If a library has seen the mark of its
+-- attempt commit, and the key has no mark, the handler's write is gone too. sql/own_commits.sql
+-- describes the row of an attempt.
 
--- Such an attempt must not succeed. If the lost commit was all that its handler did, nothing is
--- left of it, and the retry can run. Otherwise a later write or a call to another service may have
--- stayed, so the key becomes an unknown outcome, as after a 500.
+-- Decides what becomes of the key of an attempt whose committed mark is gone. The attempt must not
+-- succeed, because its write is gone too. If the lost commit was all that the handler did, the
+-- retry can run. Otherwise a later write or a call to another service may have survived, so the key
+-- becomes an unknown outcome, as after a 500.
 --
 -- Returns one of these:
 --
@@ -36,7 +38,9 @@ BEGIN
   EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)', home)
   INTO has_no_principal
   USING keys, principal;
-  -- A failover can lose a new principal too, but then it has also lost the claim.
+  -- The principal is missing because the handler has deleted it, or because a failover has lost it.
+  -- A failover would also have lost the claim. So if the claim's transaction is still committed,
+  -- the handler has deleted the principal.
   IF has_no_principal AND NOT is_single_commit
     AND claimed_by < pg_snapshot_xmax(pg_current_snapshot())
   THEN
@@ -50,7 +54,7 @@ BEGIN
       'but its key was deleted, or a crash or a failover has lost that commit.', id, principal),
     HINT = 'To lose no commit, leave synchronous_commit on, and use a synchronous standby.';
   IF has_no_principal THEN
-    RETURN 'unknown'; -- the table cannot hold the key
+    RETURN 'unknown'; -- the foreign key allows no row for a missing principal, so store nothing
   ELSIF is_single_commit THEN
     RETURN 'free';
   END IF;
@@ -65,9 +69,12 @@ BEGIN
     secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
   body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
 
-  -- The row gets a new attempt id, so a repeated close cannot take its mark for the lost one. A row
-  -- without a mark can also be that of a retry, which then fails before it writes. The claim of a
-  -- session before version 1.7 has no action and no fingerprint.
+  -- Store the key as an unknown outcome. The row gets a new attempt id, so that a repeated
+  -- idempotency_close of this attempt does not mistake the row's mark for the lost mark.
+  --
+  -- We also overwrite an unmarked row, even if a retry has claimed it meanwhile. That retry then
+  -- fails at its mark, before its write commits. A claim that a session before version 1.7 has made
+  -- has no action and no fingerprint, so we use placeholders.
   EXECUTE format($query$
     INSERT INTO %s AS k (principal_id, key, action, request_sha256, response_status, response_body,
       resource_id, created_at, expires_at)
@@ -89,5 +96,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_end_lost_attempt IS
 'Internal: decides what becomes of the key of an attempt whose committed mark is gone.';
 
--- Every role may call this function, because it needs the caller's own privileges on the table.
+-- It is safe to let every role call this function, because it runs with the caller's privileges, so
+-- the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_end_lost_attempt TO PUBLIC;

@@ -1,4 +1,4 @@
--- The keys of handlers that keep their own commits. docs/protocol.md has the rules.
+-- Manages the keys of handlers that keep their own commits. docs/protocol.md has the rules.
 --
 -- Such a key is committed while it is in progress. The table cannot get another column, so the row
 -- uses the columns that are empty until there is a response:
@@ -10,8 +10,8 @@
 --                    first_status  the status of an unstored response, which has ended the attempt
 --
 -- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
--- So keep_until is unknown_outcome_ttl, which is at least a day, after the time of a takeover, and
--- a new row expires at keep_until.
+-- So a new row expires at keep_until, which is no earlier than the time of the claim plus
+-- takeover_after plus unknown_outcome_ttl. The last of these settings is at least a day.
 --
 -- Both installations call these functions, with the privileges of their own caller. The statements
 -- here are planned anew in each call, so each installation has its own code for the usual request:
@@ -53,13 +53,15 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Any request can take over from an attempt that has failed. Only a request with own commits
-  -- takes over from a silent attempt, or from its own claim whose reply was lost.
+  -- The attempt has no mark. If it has ended with a status, any request can take the key over.
+  -- Otherwise only a request with own commits can, in two cases: the attempt is older than
+  -- takeover_after, or it is the caller's own attempt, which never got the reply to its claim.
   IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
     RETURN;
   END IF;
 
-  -- A mark that is about to commit holds this lock, and so does a retry that was faster.
+  -- If the row is locked, a mark is about to commit, or another retry is taking the key over. We
+  -- then skip the row, and the verdict stays running.
   EXECUTE format($query$
     SELECT true
     FROM %s
@@ -79,10 +81,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
 'key if that attempt has committed nothing and a retry can take over.';
 
--- A retry waits for a running attempt only while that attempt is younger than the wait limit. An
--- older one may have died with its process, and in most servers a waiting retry holds a thread. So
--- its client is told to come back after half of the attempt's age, but within a minute, and in time
--- for the takeover. running_ms is the attempt's age, or null if the retry must not wait.
+-- Decides whether a retry waits for a running attempt. It waits only while the attempt is younger
+-- than the wait limit, because an older attempt may have died with its process, and in most HTTP
+-- servers a waiting retry holds a thread.
+--
+-- running_ms is the attempt's age, or null if the retry must not wait. In that case retry_after
+-- tells the client to come back after half of the attempt's age, but within a minute, and no later
+-- than the moment at which a retry may take the key over.
 CREATE FUNCTION @extschema@.idempotency_pace_retry(
   began timestamptz, wait_timeout interval, takeover_seconds integer,
   OUT running_ms bigint, OUT retry_after integer)
@@ -107,8 +112,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
 'Internal: says whether a retry may wait for a running attempt, and when its client should come '
 'back.';
 
--- The caller has locked the row of the attempt. has_mark is null if that row is gone. kind says
--- what a request in one transaction would do with the response:
+-- Decides what becomes of the key when an attempt ends. The caller has locked the row of the
+-- attempt. has_mark is null if that row is gone. kind says what a request in one transaction would
+-- do with the response:
 --
 --   success       store it
 --   page          store it if it has an effect; a redirect counts as a page
@@ -133,12 +139,13 @@ DECLARE
   status integer := response ->> 'status';
   is_temporary boolean := status IN (401, 428, 429)
     OR status >= 400 AND response @> '{"temporary": true}';
-  -- The handler may have hidden a temporary error behind any status, as GraphQL does.
+  -- We check the SQLSTATEs whatever the status is, because a handler can report a temporary error
+  -- of the database even with a 200, as GraphQL does.
   had_temporary_error boolean := response @? '$.sqlstates[*] ? (
     @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
-  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a mark has failed
+  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- idempotency_mark has failed
   has_lost_mark boolean :=
     response @> '{"marked": true}' AND has_mark IS NOT TRUE AND NOT is_temporary;
   is_stored boolean;
@@ -156,7 +163,8 @@ BEGIN
     INTO is_stored, is_settled
     USING principal, id, (claim ->> 'created_at')::timestamptz;
     IF is_settled THEN
-      -- An operator took the attempt for dead, so its client has to get that response.
+      -- An operator took this attempt for dead, and has stored a response with idempotency_resolve.
+      -- The client must get the operator's response, so we make it retry.
       RETURN CASE WHEN status < 500 THEN 'replaced' ELSE 'watch' END;
     ELSIF is_stored THEN
       RETURN 'stored_before';
@@ -177,7 +185,8 @@ BEGIN
       END;
     END IF;
   ELSIF has_mark IS NULL THEN
-    -- If the handler has deleted its user, the key was deleted too, and no retry has taken over.
+    -- The attempt's row is gone. Usually a retry has taken the key over. But the handler may also
+    -- have deleted its own principal, and the key with it, and then its response is still valid.
     IF is_stored IS NULL AND NOT was_refused THEN
       EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
         (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
@@ -206,16 +215,21 @@ BEGIN
   IF verdict = 'store' THEN
     RETURN verdict;
   ELSIF verdict <> 'free' THEN
-    IF is_marked THEN -- a statement of its own, since Citus refuses these casts within an UPDATE
+    IF is_marked THEN
+      -- The SELECT is separate, because Citus refuses casts to timestamptz in an UPDATE.
       EXECUTE format('SELECT response_body FROM %s WHERE %s', keys, of_key)
       INTO times
       USING principal, id;
       expiry := times ->> 'keep_until';
-      IF status < 500 THEN -- the outcome is known, so the key does not wait for an operator
+      IF status < 500 THEN
+        -- The outcome is known, so no operator needs the row until keep_until. It expires with its
+        -- ttl instead, but not within the next 24 hours.
         expiry := least(expiry, greatest((times ->> 'expires_at')::timestamptz,
           clock_timestamp() + interval '24 hours'));
       END IF;
-    ELSE -- the key is free, but its row stays for a late write of the handler
+    ELSE
+      -- Without a mark, a retry may take the key over. The row stays for takeover_after, so that a
+      -- late write of the handler can still mark it.
       expiry := clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
     END IF;
     EXECUTE format($query$
@@ -244,7 +258,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
 
--- Every role may call these functions, because they need the caller's own privileges on the table.
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_meet_attempt,
   @extschema@.idempotency_pace_retry,

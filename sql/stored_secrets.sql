@@ -1,8 +1,9 @@
--- Looks for secrets in the stored responses. An application that never stored its tokens does so
--- once it has keys, unless their routes have the rule one_time_secret.
+-- Looks for secrets in the stored responses. If a route returns a token, and lacks the rule
+-- one_time_secret, we store that token with the response, even if the application never stores it.
 --
--- idempotency_stored_secrets calls this function with the privileges of the table's owner, so it
--- must not call another one of ours. Nor may it return anything that comes from a response.
+-- idempotency_stored_secrets runs idempotency_search_secrets with the privileges of the table's
+-- owner. So idempotency_search_secrets must not call other functions of pg_idempotency, which the
+-- schema's owner could replace. Nor may it return anything that comes from a response.
 
 CREATE FUNCTION @extschema@.idempotency_search_secrets(keys regclass, sample integer)
 RETURNS TABLE (action text, reason text, responses bigint)
@@ -11,14 +12,16 @@ SET search_path = pg_catalog, pg_temp
 SET jit = off
 AS $$
 DECLARE
-  -- A busy route must not crowd out a rare one, and a few large responses must not take long.
+  -- These limits keep a busy route from crowding out a rare one, and large responses from making
+  -- the search slow.
   responses_per_action constant integer := 10;
   responses_in_all constant integer := 1000;
   characters_per_response constant integer := 65536;
   stored_bytes_per_response constant integer := 262144;
-  -- A path can have a token itself, so we hide each segment that could be an id, except for "v1".
+  -- The path in an action can itself contain a token, so we hide each segment that could be an id,
+  -- except for a version such as "v1".
   an_id constant text := '/(?!v[0-9]+(?:[/ ]|$))(?:[^/ ]*[0-9][^/ ]*|[^/ ]{20,})';
-  -- Each reason, with a pattern for the text of a response. Capitals do not matter.
+  -- Maps each reason that we report to a pattern for the text of a response. Case is ignored.
   signs constant jsonb := jsonb_build_object(
     'a member or header whose name suggests a secret',
       '"[\w-]*(token|secret|passw|passphrase|api.?key|private.?key|credential|jwt|invit'
@@ -67,7 +70,8 @@ BEGIN
     LIMIT $4$query$, keys)
     USING sample, an_id, responses_per_action, responses_in_all
   LOOP
-    -- A whole response has a negative status, and its text in the member "body".
+    -- A negative response_status means that response_body holds the whole response, with the
+    -- members "headers" and "body" (or "base64"). Otherwise response_body is just the JSON body.
     EXECUTE format($query$
       SELECT body IS NULL AS is_large, body = '{"one_time_secret": true}' AS is_withheld,
         is_whole AND (body ? 'base64' OR concat(body #>> '{headers,Content-Type}',
@@ -107,5 +111,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_search_secrets IS
 'Internal: the part of idempotency_stored_secrets that both installations share.';
 
--- Every role may call this function, because it needs the caller's own privileges on the table.
+-- It is safe to let every role call this function, because it runs with the caller's privileges, so
+-- the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_search_secrets TO PUBLIC;

@@ -1,6 +1,6 @@
 -- Lists, counts, releases and resolves the keys whose outcome is unknown. Such a key has a mark,
--- and its attempt has failed with a 5xx, or has been silent for idempotency.takeover_after.
--- sql/own_commits.sql describes its row.
+-- and its attempt has failed with a 5xx, or has not responded within idempotency.takeover_after.
+-- sql/own_commits.sql describes the row of such a key.
 
 CREATE FUNCTION @extschema@.idempotency_unknown_outcomes()
 RETURNS TABLE (
@@ -9,7 +9,8 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -40,8 +41,8 @@ RETURN pg_catalog.timezone('UTC', pg_catalog.timezone('UTC', pg_catalog.clock_ti
 COMMENT ON FUNCTION @extschema@.idempotency_silent_since IS
 'Internal: an attempt that began at this time or earlier no longer counts as running.';
 
--- idempotency_open_cases calls this function with the privileges of the table's owner, so it must
--- not call another one of ours.
+-- idempotency_open_cases runs this function with the privileges of the table's owner. So this
+-- function must not call other functions of pg_idempotency, which the schema's owner could replace.
 CREATE FUNCTION @extschema@.idempotency_count_open_cases(keys regclass, silent_since timestamptz)
 RETURNS TABLE (cases bigint, oldest_age interval, first_expiry timestamptz)
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -91,7 +92,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_release IS
 'Frees a key whose outcome is unknown. Its retry then runs the handler again, so undo the first '
 'request''s writes beforehand. Returns false for any other key. Example: see docs/production.md.';
 
--- Returns response_status and response_body for the row, as idempotency_close would make them.
+-- Converts an operator's response to the columns response_status and response_body, in the form in
+-- which idempotency_close would store it.
 CREATE FUNCTION @extschema@.idempotency_stored_form(
   status integer, body jsonb, headers jsonb, OUT response_status smallint, OUT response_body jsonb)
 LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE
@@ -180,9 +182,10 @@ BEGIN
     resource_id := coalesce(resource_id, (body ->> 'id')::uuid);
   END IF;
 
-  -- A close, a release and another resolve need this lock too, so the first of them decides.
   PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
   EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
+  -- Lock the key's row. idempotency_close, idempotency_release and another idempotency_resolve need
+  -- the same lock, so whichever comes first decides what becomes of the key.
   EXECUTE format($query$
     SELECT state, response_status, action, created_at, expires_at,
       CASE state WHEN 'in_progress' THEN response_body ->> 'first_status' END AS first_status,
@@ -230,7 +233,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_resolve IS
 'Raises 55000 for any other key. For a body that is not JSON, pass a JSON string, and its '
 '`Content-Type` in `headers`. Example: see docs/production.md.';
 
--- Every role may call these functions, because they need the caller's own privileges on the table.
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_unknown_outcomes,
   @extschema@.idempotency_silent_since,

@@ -29,8 +29,8 @@ WITH installation AS (
 SELECT ARRAY(
   SELECT number
   FROM installation, LATERAL (VALUES
-    -- Without the table of keys, migration 1 counts only while principals is ours to drop: the
-    -- application has neither made nor extended that table.
+    -- If the table of keys is missing, migration 1 counts as applied only if we may drop the table
+    -- principals, which means that we have created it and the application has added no column.
     (1, keys IS NOT NULL
       OR (obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
         OR EXISTS (

@@ -4,14 +4,17 @@ DECLARE
   home text := current_setting('idempotency_migrate.home');
   keys regclass := home || '.idempotency_keys';
   principal uuid := gen_random_uuid();
-  -- A UUIDv7 of this moment, for which a partitioned table needs a partition.
+  -- The key is a UUIDv7 of this moment, like a real key. So the check fails if the table is
+  -- partitioned and has no partition for today's keys.
   key uuid := lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0')
     || '70008000000000000000';
-  -- The application's policies and triggers may expect a real request, so they rule out the trial.
+  -- We skip the test request if the application has policies or triggers on the table of keys,
+  -- because they may expect a real request.
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
-  -- If the table has another owner, its defaults and checks must not run with our privileges.
+  -- An INSERT runs the table's defaults and CHECK constraints with the caller's privileges. So we
+  -- also skip the test request unless the table's owner has those privileges anyway.
   is_trusted boolean := (
     SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN
@@ -28,11 +31,11 @@ BEGIN
     EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
     RAISE transaction_rollback;
   EXCEPTION
-    -- Our principal does not exist. But PostgreSQL checks the foreign key last, so the table has
-    -- accepted the row by then.
+    -- Both errors mean success. The test's random principal does not exist, but PostgreSQL checks
+    -- the foreign key last, so the table had accepted the key by then. The rollback is our own.
     WHEN foreign_key_violation OR transaction_rollback THEN
       NULL;
-    -- The owner of the table need not be allowed to call the extension.
+    -- The table's owner may lack EXECUTE on the extension's functions, which is not a fault.
     WHEN insufficient_privilege THEN
       NULL;
   END;

@@ -1,6 +1,5 @@
--- Creates or updates the extension.
---
---   changes   a line for each change, for the operator
+-- Creates or updates the extension. After an update, it writes a line for the operator into the
+-- setting idempotency_migrate.changes.
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');

@@ -1,8 +1,8 @@
 -- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
--- the table.
+-- the table idempotency_keys. It reads these settings, whose names begin with idempotency_migrate:
 --
 --   portable        the SQL of that installation
---   portable_hash   tells one version of that SQL from another
+--   portable_hash   a hash of that SQL, which tells one build from another
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -29,7 +29,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Every role may read idempotency_settings, so it must not be a table of the application.
+  -- Refuse a table idempotency_settings that has other columns than ours. It belongs to the
+  -- application, and the installation would let every role read it.
   IF settings IS NOT NULL AND '{name, value}' <> ARRAY(
     SELECT attname FROM pg_attribute WHERE attrelid = settings AND attnum BETWEEN 1 AND 2
     ORDER BY attnum)
@@ -78,8 +79,8 @@ BEGIN
     home, 'Internal: lists the objects of the SQL-only installation, which an update replaces.');
   EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
 
-  -- The cleanup runs with the privileges of its owner, so our objects have to belong to the table's
-  -- owner, even if somebody else runs this update.
+  -- The cleanup runs with the privileges of its function's owner. So our objects have to belong to
+  -- the owner of idempotency_keys, even if somebody else runs this update.
   SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
   BEGIN
     FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP

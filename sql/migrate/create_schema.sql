@@ -3,8 +3,8 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
 BEGIN
-  -- A name with such characters would end a string in our functions. PostgreSQL has the same rule
-  -- for the schemas of extensions.
+  -- A quote, a dollar sign or a backslash in the schema's name could end a string in our functions.
+  -- PostgreSQL has the same rule for the schemas of extensions.
   IF (parse_ident(home))[1] ~ E'["$''\\\\]' THEN
     RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
       HINT = 'Choose a name without quotes, dollar signs and backslashes.';

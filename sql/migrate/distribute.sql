@@ -1,5 +1,6 @@
--- Does the work of migration 00005, and also handles a table principals that the application has
--- distributed, and a table of keys without a foreign key.
+-- Distributes the table of keys over the Citus workers, by principal_id. migrations/migrate runs
+-- this file in place of migration 00005, because it handles two more cases: the application has
+-- already distributed the table "principals", or the table of keys has no foreign key.
 
 -- A foreign key to a reference table needs one connection per worker for the whole transaction.
 SET LOCAL citus.multi_shard_modify_mode = 'sequential';

@@ -1,6 +1,7 @@
--- When Citus distributes a table, it leaves a copy of the rows on the coordinator, which neither
--- the cleanup nor an erasure reaches. Each update looks for that copy, because goose and earlier
--- versions of migrate have left it.
+-- Deletes the copy of the keys that Citus leaves on the coordinator when it distributes the table,
+-- because neither the cleanup nor idempotency_erase reaches that copy. This file runs in every
+-- update, because the migration tool goose and earlier versions of migrations/migrate left the
+-- copy.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');

@@ -1,7 +1,7 @@
 -- Finds the installation, wherever it is. The other files of this folder run after it, in the same
 -- transaction. They are plain SQL, and migrations/installation.sh puts them together.
 --
--- They pass values in settings of the transaction, whose names begin with idempotency_migrate:
+-- The files pass values in settings of the transaction, whose names begin with idempotency_migrate:
 --   new_schema    where a new installation goes; empty for the first schema of the search path
 --   home          the schema of the installation, quoted
 --   installed     its kind: extension, portable or none
@@ -21,8 +21,9 @@ BEGIN
   FROM (
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
-    -- An application may use one of these names, but hardly both a function's and a type's. One of
-    -- each is enough, so an installation that has lost an object is found too.
+    -- We recognize the SQL-only installation by one of its functions together with one of its
+    -- types, because an application will hardly use both names. Each has two candidates, so that we
+    -- also find an installation that has lost an object.
     SELECT 2, 'portable', pronamespace
     FROM pg_proc
     JOIN pg_type ON typnamespace = pronamespace
@@ -35,7 +36,8 @@ BEGIN
     WHERE relname = 'idempotency_keys'
     AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
     UNION ALL
-    -- Only the first migration is applied. Its schema counts unless the caller has chosen one.
+    -- Only migration 00001 has run, so only our table principals exists. We install in the schema
+    -- of that table, unless the caller has chosen a schema.
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''

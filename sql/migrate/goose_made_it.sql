@@ -1,6 +1,7 @@
--- Whether goose_db_version is the history of our migrations, and not that of the application. It is
--- ours if the transaction that created one of our tables also recorded that migration. A restore
--- can write everything in one transaction, so the transaction of goose's first row does not count.
+-- Tells whether the table goose_db_version is the history of our migrations, and not that of the
+-- application. The history is ours if the transaction that created one of our tables also recorded
+-- that migration. A restore can write everything in one transaction, so the transaction that wrote
+-- goose's first row does not count.
 SELECT EXISTS (
   SELECT FROM goose_db_version AS recorded
   JOIN pg_catalog.pg_type AS made ON made.xmin = recorded.xmin

@@ -1,5 +1,6 @@
--- Restores the privileges after the functions were replaced, so each role can use what it could use
--- before, and no more. If PUBLIC loses a function, idempotency_app and idempotency_worker keep it.
+-- Restores the privileges after the functions were replaced, so that each role can use what it
+-- could use before, and no more. If we revoke a function from PUBLIC, we grant it to
+-- idempotency_app and idempotency_worker, so that those roles keep it.
 DO $$
 DECLARE
   ours regrole[] := array_remove(

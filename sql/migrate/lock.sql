@@ -1,5 +1,6 @@
--- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. After
--- a switch between the installations, requests that have begun with the old functions run again.
+-- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. If we
+-- switch between the extension and the SQL-only installation, a request that has begun with the old
+-- functions fails, and has to run again.
 --
 -- While a statement waits for this lock, all new requests queue up behind it, and during a dump
 -- that could last for hours. So each try is short, and the next try comes when the transactions
@@ -40,8 +41,8 @@ BEGIN
       JOIN pg_database AS d ON d.oid = database
       WHERE datname = current_database() AND relation = keys
       AND pid IS DISTINCT FROM pg_backend_pid());
-    -- We stop waiting for a holder that waits for a lock, because it may be waiting for us.
-    -- PostgreSQL finds such a deadlock only while we try to lock the table.
+    -- We stop waiting for a transaction that itself waits for a lock, because it may be waiting for
+    -- us. PostgreSQL finds such a deadlock only while we try to lock the table.
     WHILE clock_timestamp() < deadline AND EXISTS (
       SELECT FROM pg_locks
       WHERE virtualtransaction = ANY (holders)
@@ -50,7 +51,7 @@ BEGIN
     LOOP
       PERFORM pg_sleep(0.1);
     END LOOP;
-    -- Each try is longer, because slow requests that overlap leave no gap for a short try.
+    -- Each try waits longer, because slow requests that overlap never let a short try succeed.
     patience := least(2 * patience, '1 minute');
   END LOOP;
 END

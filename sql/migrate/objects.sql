@@ -1,8 +1,10 @@
 -- Finds the functions, types, views and triggers that are ours, with their owners and privileges.
--- An application may have others whose names begin with idempotency_ too.
+-- The name is not enough, because an application's objects may begin with idempotency_ too. The
+-- results go into these settings, whose names begin with idempotency_migrate:
 --
---   catalog   a query for all such objects in the schema $1; xmin changes with their definition
---   before    the rows of that query as JSON, each with is_ours
+--   catalog   a query for all objects in the schema $1 that begin with idempotency_, ours or not.
+--             The xmin of an object changes when it is redefined.
+--   before    the rows of that query before we change anything, as JSON, each with is_ours
 --   lost      whether an object of the SQL-only installation is missing
 SET LOCAL idempotency_migrate.catalog = $$
   SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,

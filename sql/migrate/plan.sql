@@ -1,17 +1,19 @@
--- Decides whether the functions have to be replaced.
+-- Decides whether the functions have to be replaced. There are two kinds of installation:
+-- extension, and portable (SQL-only). This file uses these settings, whose names begin with
+-- idempotency_migrate:
 --
---   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
---             afterwards, the kind that this database will have
---   switch    whether an installation of the other kind changes to the wanted kind
---   version   the version of the functions that this SQL brings
---   replace   the result: whether to replace the functions
+--   wanted    input: the kind to install, or "any" for the extension if the caller can create it
+--             output: the kind that this database will have
+--   switch    input: whether an existing installation of the other kind changes to the wanted kind
+--   version   input: the version of the functions that this SQL brings
+--   replace   output: whether to replace the functions
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
   our_version text := current_setting('idempotency_migrate.version');
-  -- The version is null before 1.4, and such an installation is older in any case.
+  -- installed_version is null before 1.4, and such an installation is older in any case.
   installed_version text := (
     SELECT conname
     FROM pg_constraint
@@ -22,7 +24,7 @@ BEGIN
     wanted := installed;
   ELSIF wanted = 'any' THEN
     wanted := 'portable';
-    -- Only a trial tells whether a managed server lets this role create the extension.
+    -- The only way to learn whether a managed server lets this role create the extension is to try.
     IF EXISTS (
       SELECT FROM pg_available_extensions
       WHERE name = 'pg_idempotency'
@@ -32,7 +34,7 @@ BEGIN
       BEGIN
         EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
         wanted := 'extension';
-        RAISE SQLSTATE 'IK000'; -- rolls the trial back
+        RAISE SQLSTATE 'IK000'; -- rolls CREATE EXTENSION back
       EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
         NULL;
       END;
@@ -61,7 +63,9 @@ BEGIN
     is_current := to_regprocedure(home || '.idempotency_begin_request'
       '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
     IF NOT is_current THEN
-      SET LOCAL idempotency_migrate.before = '[]'; -- the old privileges had another meaning
+      -- Forget the old functions, so that keep_privileges.sql does not copy their privileges, which
+      -- had another meaning in those builds.
+      SET LOCAL idempotency_migrate.before = '[]';
     END IF;
   ELSIF string_to_array(installed_version, '.')::integer[]
     > string_to_array(our_version, '.')::integer[]
@@ -74,7 +78,9 @@ BEGIN
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
-      -- The cleanup has to belong to the owner of the table, if the caller can change that.
+      -- We also replace the functions if the cleanup's function has another owner than the table of
+      -- keys, and the caller has the privileges of both owners, so that the update can correct the
+      -- owner.
       AND NOT EXISTS (
         SELECT FROM pg_proc AS p, pg_class AS c
         WHERE p.oid = to_regprocedure(home || '.idempotency_delete_expired(integer)')

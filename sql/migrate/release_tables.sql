@@ -1,4 +1,4 @@
--- Runs before the table of keys is dropped. We drop only a table that we have created.
+-- Runs before the table of keys is dropped, and raises an error unless we have created that table.
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');

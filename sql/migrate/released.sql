@@ -1,7 +1,9 @@
--- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
--- never grows. Each name lacks its prefix idempotency_.
+-- Lists the objects of the SQL-only installations 1.0 and 1.2. Later versions list their own
+-- objects in the function idempotency_objects, so this file never grows. Each name below lacks its
+-- prefix idempotency_.
 --
---   released   a line for each object of the version that is installed
+-- The result goes into the setting idempotency_migrate.released, with a line for each object of the
+-- version that is installed.
 DO $$
 DECLARE
   of_both text[] := ARRAY[

@@ -4,7 +4,8 @@ DO $$
 DECLARE
   principals regclass;
   foreign_key text;
-  is_ours boolean := idempotency_own_principals() IS NOT NULL; -- ask before the foreign key is gone
+  -- Ask now, because idempotency_own_principals needs the foreign key, which is dropped below.
+  is_ours boolean := idempotency_own_principals() IS NOT NULL;
 BEGIN
   SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key
   FROM pg_constraint

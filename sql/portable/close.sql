@@ -1,9 +1,10 @@
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
--- Binds the request's key to its fingerprint. That happens only when a step ends, because steps can
--- run beside and inside of each other. Returns the response of the request if the step must not
--- commit, or else NULL.
+-- Stores a row with the status 102 under the key of a request with steps, so that a request with
+-- another fingerprint cannot use that key. We do so when a step ends, and not when it begins,
+-- because the row's lock would block other steps that run at the same time or inside of this step.
+-- Returns the response for the client if the step must not commit, or else NULL.
 CREATE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql
@@ -18,7 +19,8 @@ BEGIN
   WHERE k.principal_id = principal AND k.key = id
   AND k.response_status = 102
   AND k.request_sha256 = fingerprint
-  AND k.expires_at > clock_timestamp(); -- a volatile value, so not by the index on expires_at
+  -- clock_timestamp() is volatile, which keeps the planner from using the index on expires_at.
+  AND k.expires_at > clock_timestamp();
   IF FOUND THEN
     RETURN NULL;
   END IF;
@@ -41,8 +43,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
 'Internal: binds the key of a request with steps to its fingerprint.';
 
--- A savepoint that has written holds a lock on its own transaction id, which is newer than
--- claimed_by.
+-- A savepoint that has written holds a lock on its own transaction id. That id is newer than
+-- claimed_by, the id of the transaction that claimed the key.
 CREATE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -70,7 +72,8 @@ DECLARE
   is_undone boolean := response @> '{"undone": true}';
   sqlstates text[] := ARRAY(
     SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
-  -- has_effect means a hook, unless the request has steps. A rollback does not undo those.
+  -- The library sets has_effect if the handler has registered a hook, which a rollback would drop.
+  -- In a request with steps, has_effect can stand for those steps, which a rollback does not undo.
   has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps';
   claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
   is_not_modified boolean;
@@ -80,17 +83,19 @@ BEGIN
     RETURN 'again';
   END IF;
 
-  -- A 3xx that is not a success is rolled back, but a client that follows it may end at a success.
-  -- So it is refused after a write.
+  -- We roll back a 3xx other than 301 to 303 with a Location. But a client that follows the
+  -- redirect may get a 200, and believe that its write has happened. So after a write we raise an
+  -- error.
   IF status / 100 = 3 THEN
     is_not_modified := status = 304
       AND NOT is_undone
       AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
     has_written := @extschema@.idempotency_has_run_command(principal, id)
       AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
-    -- A 304 can follow an UPDATE that found no row, so we ask whether the handler's savepoint has
-    -- written. That answer counts only if there is a savepoint. idempotency_has_run_command has
-    -- just written, so asking again shows whether there is one.
+    -- A 304 is allowed after an UPDATE that found no row. The first call of
+    -- idempotency_savepoint_has_written, above, has ruled out a real write, but only if the handler
+    -- runs in a savepoint. Since then, idempotency_has_run_command has updated the key's row. So a
+    -- second call returns true exactly if there is a savepoint.
     is_not_modified := is_not_modified
       AND @extschema@.idempotency_savepoint_has_written(claimed_by);
     IF has_hook OR has_written AND NOT is_not_modified THEN
@@ -149,7 +154,7 @@ DECLARE
   concerns_drafts boolean;
   ignored text;
 BEGIN
-  -- The usual response has only these two members, which one expression can check.
+  -- A shortcut: the usual response has only status and headers, which one expression can check.
   IF (id IS NOT NULL
     AND principal IS NOT NULL
     AND jsonb_typeof(response -> 'status') = 'number'
@@ -205,7 +210,8 @@ BEGIN
       HINT = 'Respond with an error, or run that statement in a savepoint.';
   ELSIF opened ? 'step_key' THEN
     IF @extschema@.idempotency_place(principal, id) IS NULL THEN
-      -- The step has deleted its principal, so this call always raises an error.
+      -- The key's row is gone, because the step has deleted its principal. A step must not do that,
+      -- so this call raises IK003.
       PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened);
     END IF;
     refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
@@ -213,8 +219,9 @@ BEGIN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
   ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
-    -- idempotency_end checks whether a page or a redirect had an effect. That check works only
-    -- once, so if we make it here, we pass the answer on.
+    -- idempotency_end checks whether a page or a redirect had an effect, with
+    -- idempotency_has_run_command. That function works only once, because it writes itself. So if
+    -- we need its answer here, we pass has_effect on to idempotency_end.
     IF opened ? 'replaced_draft'
       OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
     THEN
@@ -242,9 +249,10 @@ BEGIN
       opened ? 'by_script', has_effect IS NOT FALSE, opened ->> 'replaced_draft');
   END IF;
 
-  -- Make the savepoint read-only, because a later write would commit although the stored response
-  -- does not know of it. The end of the savepoint lifts the setting, so deferred triggers can still
-  -- write. Without a savepoint they could not, so we set nothing then.
+  -- Make the handler's savepoint read-only, because a later write would commit although the
+  -- response is already stored. The setting ends with the savepoint, so deferred triggers can still
+  -- write at the commit. Without a savepoint the setting would block those triggers, so we do not
+  -- set it.
   ignored := CASE
     WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true)
   END;
@@ -296,7 +304,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_close IS
 'Internal: refuses the arguments of idempotency_close that make no sense.';
 
--- Every role may call these functions, because they need the caller's own privileges on the table.
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_bind_request,
   @extschema@.idempotency_savepoint_has_written,

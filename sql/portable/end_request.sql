@@ -18,7 +18,7 @@ DECLARE
   wrong text;
 BEGIN
   IF type IS NOT NULL AND headers IN (given, jsonb_object(ARRAY['content-type', type])) THEN
-    RETURN given; -- many responses have no other header
+    RETURN given; -- a shortcut for the many responses whose only header is Content-Type
   ELSIF headers IS NULL THEN
     PERFORM @extschema@.idempotency_require('headers', NULL);
   ELSIF jsonb_typeof(headers) <> 'object' THEN
@@ -66,12 +66,15 @@ SET enable_seqscan = off
 AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
-  -- PostgreSQL numbers the commands that write or lock rows. The first such commands are the INSERT
-  -- of the key, and the foreign key's check of its principal.
+  -- PostgreSQL numbers the commands of a transaction that write or lock rows. first_command is the
+  -- number of the INSERT that claimed the key. If the handler has run no such command, only the
+  -- foreign key's checks of that INSERT lie between it and our UPDATE below.
   first_command bigint := (
     SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
-  -- We count only checks that have surely run as a command, because one too many would hide a
-  -- write. From PostgreSQL 19 on, the check of a foreign key can do without a command.
+  -- The number of commands that the foreign key used to check the key's principal. We count only
+  -- checks that have surely run as a command, because otherwise we could take a write of the
+  -- handler for a check. From PostgreSQL 19 on, the check of a foreign key can do without a
+  -- command.
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
@@ -87,7 +90,7 @@ DECLARE
   ignored text;
 BEGIN
   IF place IS NULL THEN
-    RETURN true; -- the row is gone, so a command has deleted the principal
+    RETURN true; -- the key's row is gone, so the handler has written: it has deleted the principal
   END IF;
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 0
@@ -102,8 +105,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_has_run_command IS
 'Internal: whether a command has written or locked rows since a key was started, even if it was '
 'rolled back.';
 
--- If the request had no effect, the key is deleted, so the next request with it runs. Returns the
--- result of idempotency_store.
+-- Stores an HTML page or a redirect. If the request had no effect, the key is deleted instead, so
+-- the next request with that key runs. Returns the result of idempotency_store.
 CREATE FUNCTION @extschema@.idempotency_store_page(
   principal uuid, id uuid, status integer, whole jsonb, resource_id uuid, claim jsonb)
 RETURNS boolean
@@ -116,7 +119,9 @@ DECLARE
   is_in_savepoint boolean :=
     @extschema@.idempotency_store(principal, id, -status, whole, resource_id, NULL, claim);
 BEGIN
-  -- Most redirects follow a write, so only a page is worth the costlier check of the locks.
+  -- has_effect is also true after a command that only locked rows or was rolled back.
+  -- idempotency_may_have_written is more exact, but slower, because it reads pg_locks. Most
+  -- redirects do follow a write, so we call it only for a page with a 2xx status.
   IF has_effect AND status < 300 THEN
     has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
   END IF;
@@ -131,7 +136,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_store_page IS
 'Internal: stores a page or a redirect, but only if the operation may have had an effect.';
 
--- The planner inlines the next three functions. given has the handler's headers, or is NULL.
+-- The planner inlines the next three functions. Their argument "given" holds the handler's headers,
+-- or is NULL.
 CREATE FUNCTION @extschema@.idempotency_is_page(given jsonb)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -148,8 +154,9 @@ RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Lo
 COMMENT ON FUNCTION @extschema@.idempotency_succeeds IS
 'Internal: whether a response is a success, which includes a redirect from 301 to 303.';
 
--- An error page is not stored, so the corrected form can use the key. Nor is an error with a
--- secret.
+-- Tells whether an error response is stored. An HTML error page is not, so that a person can
+-- correct the form and send it again with the same key. An error with a one-time secret is not
+-- stored either.
 CREATE FUNCTION @extschema@.idempotency_is_final_error(
   status integer, given jsonb, is_secret boolean)
 RETURNS boolean
@@ -161,14 +168,18 @@ RETURN status = ANY (@extschema@.idempotency_final_errors())
 COMMENT ON FUNCTION @extschema@.idempotency_is_final_error IS
 'Internal: whether a response is an error that is stored.';
 
--- given has the handler's headers, and ours has the headers that we would make from the JSON.
+-- Tells whether storing only the JSON body is enough to replay a response. The argument "given"
+-- holds the handler's headers, and "ours" holds the headers that a replay would derive from
+-- "document", the parsed body.
 CREATE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json)
 RETURNS boolean
 LANGUAGE plpgsql
 AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
-    RETURN false; -- the member one_time_secret could be taken for the row of a spent secret
+    -- We store {"one_time_secret": true} in place of a secret, so a replay could mistake a body
+    -- with that member for a withheld secret.
+    RETURN false;
   END IF;
   RETURN given - 'Content-Type' <@ ours::jsonb
     AND (NOT given ? 'Content-Type'
@@ -180,8 +191,10 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
 'Internal: whether a retry gets the same response from its JSON alone.';
 
--- Avoids jsonb for a large body, because PostgreSQL takes 40 times the size of a text to make jsonb
--- of it, and prints the zeros of each exponent. The operator -> of the type json builds no tree.
+-- Returns only the members id, version and code of a large body, or NULL for a small body. We avoid
+-- jsonb for a large body, because the conversion takes 40 times the text's size in memory.
+-- Exponents count as size, because jsonb prints a number such as 1e9999 with all its zeros. The
+-- operator -> of the type json builds no tree.
 CREATE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -189,7 +202,8 @@ AS $$
 DECLARE
   ceiling CONSTANT integer := 2 * 1024 * 1024;
   size bigint := octet_length(body);
-  valid json := body::json;  -- parse first: a string without an end would make the search slow
+  -- Parse first, because an unterminated string would make the regular expression below slow.
+  valid json := body::json;
 BEGIN
   IF size <= ceiling THEN
     SELECT size + coalesce(sum(left(token[1], 8)::integer), 0) INTO size
@@ -198,7 +212,9 @@ BEGIN
   IF size <= ceiling THEN
     RETURN NULL;
   ELSIF json_typeof(valid) <> 'object' THEN
-    RETURN '{}'; -- each search of a long array would take memory for all of its elements
+    -- Only an object has members. On a long array, the operator -> below would take memory for all
+    -- of its elements.
+    RETURN '{}';
   END IF;
   RETURN (
     SELECT coalesce(jsonb_object_agg(name, value::jsonb), '{}')
@@ -212,8 +228,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
 'Internal: the members of a body that decide about the response and its headers, or null if the '
 'body is small enough for jsonb.';
 
--- This function reads the text twice, but builds no tree. It keeps all members of the outermost
--- level for a moment, so it is not for a body of several megabytes.
+-- Returns only the members id, version and code of a body above jsonb_limit. This function reads
+-- the text twice, but builds no tree. It keeps all members of the outermost level in memory for a
+-- moment, so it is not for a body of several megabytes.
 CREATE FUNCTION @extschema@.idempotency_members_above_limit(body text)
 RETURNS jsonb
 LANGUAGE plpgsql STABLE
@@ -236,9 +253,12 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_members_above_limit IS
 'Internal: the members that decide about a response above jsonb_limit, and about its headers.';
 
--- id is NULL for a request without a key. given has the handler's headers, and if it is NULL, the
--- response is JSON. The body is text or binary, and never empty. expiry and claim are passed on to
--- idempotency_store.
+-- Stores a final response under its key, and returns the headers to send. The arguments are:
+--
+--   id                  the key, or NULL for a request without a key
+--   body, binary_body   at most one of them is set, and neither is an empty string
+--   given               the handler's headers, or NULL to treat the body as JSON
+--   expiry, claim       passed on to idempotency_store
 CREATE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
   is_secret boolean, has_effect boolean, resource_id uuid, location text,
@@ -273,7 +293,8 @@ BEGIN
     BEGIN
       IF is_above_limit AND size <= 2 * 1024 * 1024 THEN
         members := @extschema@.idempotency_members_above_limit(body);
-      -- Most bodies are short, and have nothing like an exponent.
+      -- A body can be too large for jsonb if it is long, or if a number in it has a large exponent,
+      -- which jsonb prints in full. Most bodies are neither, and skip the exact check.
       ELSIF given IS NOT NULL
         AND (size > 2 * 1024 * 1024 OR body ~ '[eE][-+]?[0-9]{3,}([],}[:space:]]|$)')
       THEN
@@ -303,7 +324,7 @@ BEGIN
     AND status / 100 = 2
     AND NOT document ? 'one_time_secret'
   THEN
-    is_plain := true; -- the usual case, in less time
+    is_plain := true; -- a shortcut for the usual response, which saves calling idempotency_is_plain
   ELSE
     is_plain := given IS NULL
       OR binary_body IS NULL AND members IS NULL
@@ -320,7 +341,9 @@ BEGIN
   -- final response yet either, so nothing is stored.
   IF id IS NULL OR status = 409 AND document ->> 'code' = 'request_in_progress' THEN
     RETURN (@extschema@.idempotency_succeeds(status, given), headers, NULL::text, NULL::boolean);
-  ELSIF is_secret THEN -- stored with a 2xx, because a replay recognizes a secret only then
+  ELSIF is_secret THEN
+    -- We store a placeholder in place of the secret. Its status is always a 2xx, because a replay
+    -- recognizes the placeholder only in a row with such a status.
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
         '{"one_time_secret": true}', resource_id, expiry, claim));

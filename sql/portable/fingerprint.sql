@@ -1,5 +1,5 @@
--- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,
--- because PostgreSQL would parse and plan it again in each request.
+-- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here uses LANGUAGE sql,
+-- because PostgreSQL would parse and plan such a function again in each request.
 
 CREATE FUNCTION @extschema@.idempotency_canonical_number(number text)
 RETURNS text
@@ -31,7 +31,9 @@ BEGIN
   digits := ltrim(parts[1] || parts[2], '0');
   point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
   digits := rtrim(digits, '0');
-  -- PostgreSQL prints one digit too many if the shortest digits lie half way between two doubles.
+  -- RFC 8785 needs the shortest decimal that reads back as the same double. If that decimal lies
+  -- exactly half way between two doubles, PostgreSQL prints a longer one. So we round off one
+  -- digit, and use the result if it is still the same double.
   shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
   IF length(digits) > 15
     AND point < 300
@@ -54,8 +56,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_number IS
 'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
 
--- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and
--- U+0001 U+0002 in place of U+0001.
+-- Writes a string as JSON, and undoes the escaping of idempotency_canonical_json. PostgreSQL's type
+-- text cannot hold U+0000, so that function has replaced U+0000 with U+0001 U+0001, and U+0001 with
+-- U+0001 U+0002.
 CREATE FUNCTION @extschema@.idempotency_canonical_string(value text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -84,7 +87,7 @@ DECLARE
   canonical text;
   has_duplicate boolean;
 BEGIN
-  IF depth > 500 THEN -- the server's stack has room for about 650
+  IF depth > 500 THEN -- PostgreSQL's stack has room for about 650 levels
     RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
   END IF;
   CASE json_typeof(value)

@@ -17,7 +17,7 @@ CREATE FUNCTION @extschema@.idempotency_key_of_header(
   value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
 RETURNS uuid
 LANGUAGE plpgsql STABLE
--- A fixed path, or PostgreSQL would plan the function again whenever callers' paths alternate.
+-- search_path is fixed, because PostgreSQL plans the function again whenever that setting changes.
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -54,11 +54,14 @@ BEGIN
       OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
   THEN
     RETURN bare::uuid;
-  ELSIF NOT is_quoted AND bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
+  ELSIF NOT is_quoted AND bare !~ '^[!#-+.-~-]*$' THEN
+    -- An unquoted key has no spaces, quotes or commas. A comma means that two headers were joined.
     RETURN NULL;
   ELSIF length(bare) BETWEEN 1 AND 255
     AND (format = 'text'
-      OR is_quoted AND bare ~ '^[0-9]{1,20}$') -- some browsers send such a number with each form
+      -- Some browsers add their own Idempotency-Key to each form: a quoted number of up to 20
+      -- digits. We accept such a key in every format.
+      OR is_quoted AND bare ~ '^[0-9]{1,20}$')
   THEN
     RETURN @extschema@.idempotency_key(bare);
   END IF;
@@ -71,8 +74,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
 'this session''s `key_format`, so use `idempotency_lookup` to find a request. '
 'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
--- A key in the format text becomes a hash with the same UUID version as a step's key. A client
--- cannot choose that hash, so only a UUID that the client has sent itself counts.
+-- Tells whether a client may have aimed its key at the row of a step, whose key is a version 8
+-- UUID. A key in the format text is hashed to version 8 too, but the client cannot choose that
+-- hash. So the result is true only if the header, "given", contains the UUID itself.
 CREATE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -82,7 +86,8 @@ RETURN key::text LIKE '______________8%'
 COMMENT ON FUNCTION @extschema@.idempotency_could_be_step IS
 'Internal: whether the client has sent this very key, and it is of the kind that steps have.';
 
--- PostgreSQL on Windows refuses client_connection_check_interval.
+-- Makes PostgreSQL check each second whether the connection is still open, so that a killed
+-- application frees its key. Windows is left out, because PostgreSQL refuses the setting there.
 CREATE FUNCTION @extschema@.idempotency_watch_client()
 RETURNS text
 LANGUAGE sql
@@ -141,14 +146,16 @@ DECLARE
   ignored text;
 BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
-    RETURN; -- the header has no effect
+    RETURN; -- without a principal or a key, the request runs unprotected
   ELSIF id IS NULL THEN
     SELECT p.status, p.headers, p.body INTO status, headers, body
     FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
     RETURN;
   END IF;
 
-  -- Libraries of 1.2 run their steps with this function, always in the format text.
+  -- The label "(header) " records that a client, and not a step, has chosen this key. In the format
+  -- text we cannot know that, because libraries of 1.2 run their steps through this function,
+  -- always in that format.
   IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
     label := '(header) ';
   END IF;
@@ -209,8 +216,9 @@ BEGIN
     AND contype = 'f'
     AND conparentid = 0
     AND ours.attname = 'principal_id'
-    -- We skip the check if our owner cannot see all principals, or must not run code of their
-    -- table's owner. The claim of the key then decides.
+    -- Skip the lookup if this function's owner cannot see all principals. Also skip it if the owner
+    -- of the principals table lacks the privileges of this function, because a read can run that
+    -- owner's code. We then return true, and leave the check to the foreign key at the claim.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
     AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
@@ -250,8 +258,10 @@ DECLARE
   claim @extschema@.idempotency_claim_result;
 BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
-    RETURN; -- the header has no effect
-  ELSIF id IS NULL THEN -- a service can have another key_format than this session
+    RETURN; -- without a principal or a key, there is nothing to find
+  ELSIF id IS NULL THEN
+    -- The key is invalid in this session's key_format. The service that stored it may use another
+    -- format, so we look it up in the format text, which accepts every key.
     id := @extschema@.idempotency_key_of_header(key, 'text');
     PERFORM FROM @extschema@.idempotency_keys AS k
     WHERE k.principal_id = principal_id AND k.key = id;
@@ -282,7 +292,8 @@ BEGIN
     END IF;
   ELSIF stored.expires_at <= coalesce(at, clock_timestamp()) THEN
     RETURN;
-  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN -- own commits
+  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN
+    -- An attempt with own commits holds the key.
     SELECT p.status, p.headers, p.body INTO status, headers, body
     FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
   ELSIF stored.state = 'completed' THEN
@@ -304,7 +315,7 @@ BEGIN
 END
 $$;
 
--- given has the handler's headers. If it is NULL, the response is JSON.
+-- The argument "given" holds the handler's headers. If it is NULL, the body is treated as JSON.
 CREATE FUNCTION @extschema@.idempotency_end_text(
   principal_id uuid, key text, status integer, body text, one_time_secret boolean,
   resource_id uuid, location text, given jsonb)

@@ -1,7 +1,8 @@
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
 
--- kinds maps each known member to its kind, in the words of the error message.
+-- Raises an error unless the JSON object has only known members of the right types. kinds maps each
+-- known member to its type, in the words that the error uses, as in {"status": "a number"}.
 CREATE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb)
 RETURNS void
 LANGUAGE plpgsql IMMUTABLE

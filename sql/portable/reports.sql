@@ -1,11 +1,14 @@
--- The functions that report on the keys to roles which may not read the table.
+-- The reports on the keys. A role can be allowed to call them without being allowed to read the
+-- table idempotency_keys.
 --
--- They run with the privileges of their owner. The owner of the schema can replace what we call by
--- name, so their bodies are in standard SQL, which PostgreSQL binds when it creates a function.
--- Whoever drops one of the functions that they call has to drop them too.
+-- The reports run with the privileges of their owner. The owner of the schema could replace a
+-- function that a report calls by name. So their bodies are in standard SQL (BEGIN ATOMIC), whose
+-- calls PostgreSQL resolves when it creates the report. A function that a report calls can then be
+-- dropped only together with that report.
 
--- A forced policy can show the keys of one principal, but a report on all keys needs a policy that
--- hides nothing. Otherwise the report would miss keys in silence.
+-- Returns the table of keys, or raises an error if a report would silently miss keys. With FORCE
+-- ROW LEVEL SECURITY, the policies apply to the reports too. A policy that shows the keys of
+-- app.principal is enough for a lookup, but a report on all keys needs a policy that hides nothing.
 CREATE FUNCTION @extschema@.idempotency_keys_to_read(needs_all_keys boolean)
 RETURNS regclass
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE

@@ -1,5 +1,5 @@
--- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses
--- with their headers.
+-- Builds the responses that PostgreSQL hands to the library, in PL/pgSQL: our problem documents,
+-- and stored responses with their headers.
 
 CREATE FUNCTION @extschema@.idempotency_problem(
   code text, correlation_id text, key text DEFAULT NULL, key_format text DEFAULT NULL)
@@ -103,7 +103,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_problem IS
 'Internal: the response for an error of pg_idempotency (RFC 9457).';
 
--- In PL/pgSQL, because PostgreSQL would plan a function in the language sql again in each request.
+-- This function uses PL/pgSQL, because with LANGUAGE sql PostgreSQL would plan it in each request.
 CREATE FUNCTION @extschema@.idempotency_headers(
   status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
 RETURNS json
