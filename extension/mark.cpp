@@ -18,7 +18,7 @@ bool has_written() {
 }
 
 /// In doubt it is false. sql/bookkeeping.sql has the rule.
-bool has_only_kept_the_books(const char* schema) {
+bool wrote_only_bookkeeping_tables(const char* schema) {
     static pg::Statement wrote_only("SELECT WHERE %s.idempotency_wrote_only($1)");
     const std::string tables = settings::bookkeeping_tables();
     if (tables.empty()) {
@@ -144,7 +144,7 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
         return BoolGetDatum(false);
     }
     const char* const schema = schema_of(fcinfo->flinfo->fn_oid);
-    if (!always && has_only_kept_the_books(schema)) {
+    if (!always && wrote_only_bookkeeping_tables(schema)) {
         return BoolGetDatum(false);
     }
     mark(lock_owned_table(schema, RowExclusiveLock), principal_id, key, attempt, always);

@@ -25,7 +25,7 @@ bool has_trigger_of_user(Oid table_id) {
     return found;
 }
 
-void skip_the_wait() {
+void commit_asynchronously() {
     pg::call([] {
         (void)set_config_option("synchronous_commit", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
                                 false);
@@ -34,10 +34,10 @@ void skip_the_wait() {
 
 /// Deferred triggers and held cursors have run before XACT_EVENT_PRE_COMMIT, so their writes count.
 void on_transaction_event(XactEvent event, void* /*argument*/) {
-    const bool is_alone = end_of_claim != InvalidXLogRecPtr && end_of_claim == XactLastRecEnd;
+    const bool wrote_only_claim = end_of_claim != InvalidXLogRecPtr && end_of_claim == XactLastRecEnd;
     end_of_claim = InvalidXLogRecPtr;
-    if (event == XACT_EVENT_PRE_COMMIT && is_alone) {
-        pg::guarded(skip_the_wait);
+    if (event == XACT_EVENT_PRE_COMMIT && wrote_only_claim) {
+        pg::guarded(commit_asynchronously);
     }
 }
 

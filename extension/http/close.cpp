@@ -40,7 +40,7 @@ bool is_temporary(std::string_view sqlstate) {
 int status_of(const Members& response) {
     const std::optional<Datum> number = response.number("status");
     if (!number) {
-        response.miss("status");
+        response.fail_missing("status");
     }
     const std::string_view digits =
         pg::call([&] { return DatumGetCString(DirectFunctionCall1(numeric_out, *number)); });

@@ -102,7 +102,7 @@ std::optional<std::string_view> Members::string(std::string_view name) const {
 std::string_view Members::required_string(std::string_view name) const {
     const std::string_view text = string(name).value_or("");
     if (text.empty()) {
-        miss(name);
+        fail_missing(name);
     }
     return text;
 }
@@ -131,7 +131,7 @@ std::optional<Uuid> Members::uuid(std::string_view name) const {
 Uuid Members::required_uuid(std::string_view name) const {
     const std::optional<Uuid> value = uuid(name);
     if (!value) {
-        miss(name);
+        fail_missing(name);
     }
     return *value;
 }
@@ -157,7 +157,7 @@ void Members::refuse(std::string_view name, std::string_view expected) const {
              see_protocol);
 }
 
-void Members::miss(std::string_view name) const {
+void Members::fail_missing(std::string_view name) const {
     pg::fail(ERRCODE_NULL_VALUE_NOT_ALLOWED, argument_ + " needs the member \"" + std::string(name) + "\"", {},
              see_protocol);
 }

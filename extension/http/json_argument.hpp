@@ -50,7 +50,7 @@ public:
 
     /// @param expected such as "a string"
     [[noreturn]] void refuse(std::string_view name, std::string_view expected) const;
-    [[noreturn]] void miss(std::string_view name) const;
+    [[noreturn]] void fail_missing(std::string_view name) const;
 
 private:
     void keep(std::string_view name, const JsonbValue& value, Unknown unknown);

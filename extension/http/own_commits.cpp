@@ -17,8 +17,8 @@ namespace {
 using protocol::Next;
 using protocol::with_response;
 
-/// By Meeting::Verdict.
-constexpr std::string_view meeting_verdicts[] = {"running", "free", "reuse", "response_not_kept", "outcome_unknown"};
+/// By AttemptCheck::Verdict.
+constexpr std::string_view verdict_names[] = {"running", "free", "reuse", "response_not_kept", "outcome_unknown"};
 
 std::string text_in(int column) {
     const Datum value = pg::column(column).value();
@@ -46,7 +46,7 @@ public:
           key_(claim.required_uuid("key")) {}
 
     [[nodiscard]] Next next() const {
-        protocol::announce(principal_id_);
+        protocol::set_app_principal(principal_id_);
         const std::optional<LockedAttempt> locked =
             KeyTable(function_).lock_attempt(principal_id_, key_, claim_.required_uuid("attempt"));
         const std::string verdict = end_attempt(locked);
@@ -123,7 +123,7 @@ Attempt attempt_of(const Request& request, const Uuid& id) {
     return {id, std::max(request.expires_at, silent_at + settings::unknown_outcome_ttl())};
 }
 
-Meeting meet_attempt(const char* schema, const Request& request) {
+AttemptCheck check_attempt(const char* schema, const Request& request) {
     static pg::Statement statement("SELECT * FROM %s.idempotency_meet_attempt($1, $2, $3, $4, $5, $6)");
     const pg::Spi spi;
     if (!has_sql_of("1.4")) {
@@ -137,9 +137,9 @@ Meeting meet_attempt(const char* schema, const Request& request) {
                        request.attempt ? std::optional(request.attempt->id) : std::nullopt,
                        {INT4OID, Int32GetDatum(takeover_seconds())}},
                       pg::Sees::now);
-    const auto verdict = std::ranges::find(meeting_verdicts, text_in(1)) - meeting_verdicts;
+    const auto verdict = std::ranges::find(verdict_names, text_in(1)) - verdict_names;
     const std::optional<Datum> first_status = pg::column(2);
-    return {static_cast<Meeting::Verdict>(verdict),
+    return {static_cast<AttemptCheck::Verdict>(verdict),
             first_status ? std::optional(DatumGetInt32(*first_status)) : std::nullopt};
 }
 

@@ -17,7 +17,7 @@ namespace idempotency::own_commits {
 [[nodiscard]] Attempt attempt_of(const Request& request, const Uuid& id);
 
 /// What a request learns from a key in progress.
-struct Meeting {
+struct AttemptCheck {
     enum class Verdict {
         running,            ///< or not an attempt with own commits
         free,               ///< the row is deleted, so claim the key again
@@ -30,7 +30,7 @@ struct Meeting {
     std::optional<int> first_status = {};
 };
 
-[[nodiscard]] Meeting meet_attempt(const char* schema, const Request& request);
+[[nodiscard]] AttemptCheck check_attempt(const char* schema, const Request& request);
 
 /// What a retry does about an attempt that is still running.
 struct Pace {

@@ -27,7 +27,7 @@ struct Next {
 [[nodiscard]] Next with_response(std::string_view name, const HttpResponse& response);
 
 /// Sets app.principal for this transaction. Policies of row-level security can use it.
-void announce(const Uuid& principal_id);
+void set_app_principal(const Uuid& principal_id);
 
 /// @param member that needs the functions of version 1.4
 /// @throws pg::ServerError 22023 if the library is newer than the SQL objects of this database
