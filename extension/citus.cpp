@@ -1,4 +1,4 @@
-// Reads the catalogs of Citus and the locks of this server. It calls no code of Citus.
+// Reads the catalogs of Citus and the locks of the local PostgreSQL server. This file calls no code of Citus.
 #include "citus.hpp"
 
 #include <span>
@@ -10,7 +10,7 @@
 namespace idempotency::citus {
 namespace {
 
-int key_locks = 0;  ///< that this transaction has taken and not released itself
+int key_locks = 0;  ///< how many KeyLocks this transaction has taken, minus its calls of release()
 
 struct Savepoint {
     SubTransactionId id = InvalidSubTransactionId;
@@ -21,7 +21,7 @@ Savepoint latest_savepoint;
 void on_transaction_event(XactEvent, void*) { key_locks = 0; }
 
 void on_subtransaction_event(SubXactEvent event, SubTransactionId id, SubTransactionId, void*) {
-    if (event == SUBXACT_EVENT_START_SUB) {  // also after ROLLBACK TO
+    if (event == SUBXACT_EVENT_START_SUB) {  // PostgreSQL also sends this event after ROLLBACK TO
         latest_savepoint = {id, GetCurrentCommandId(false)};
     }
 }
@@ -31,7 +31,6 @@ bool is_ours_to_write(const LockInstanceData& lock) {
            (lock.holdMask & LOCKBIT_ON(RowExclusiveLock)) != 0;
 }
 
-/// Not an index, and not a sequence.
 bool is_table(Oid relation) {
     const char kind = pg::call([&] { return get_rel_relkind(relation); });
     return kind == RELKIND_RELATION || kind == RELKIND_PARTITIONED_TABLE;
@@ -67,7 +66,8 @@ std::vector<Oid> written_tables() {
     return tables;
 }
 
-// Within a transaction block, Citus delegates only the functions with force_delegation.
+// Citus "delegates" a function call when it runs the call on a worker. It can do so for each function that has a
+// distribution argument, but within a transaction block only for the functions with force_delegation.
 bool may_have_delegated() {
     static pg::Statement statement(
         "SELECT FROM %s.pg_dist_object"
@@ -83,14 +83,16 @@ bool has_written_in_savepoint(CommandId since) {
 }
 
 KeyLock::KeyLock(const Uuid& principal_id, const Uuid& key) {
-    // All sessions share the memory for locks, and an import can start any number of keys.
+    // All sessions share the memory for locks, and a bulk import can claim any number of keys in one transaction. So
+    // further keys get no lock, which is safe because the primary key still decides.
     if (key_locks >= max_locks_per_xact / 2) {
         return;
     }
     const std::string name = principal_id.to_string() + key.to_string();
     const std::uint64_t hash =
         hash_bytes_extended(reinterpret_cast<const unsigned char*>(name.data()), static_cast<int>(name.size()), 0);
-    // Not an advisory lock: those belong to the application, which may list them.
+    // The tag is filled in like that of an advisory lock, but then gets the type LOCKTAG_USERLOCK, because advisory
+    // locks belong to the application, which may list them.
     SET_LOCKTAG_ADVISORY(tag_, MyDatabaseId, static_cast<uint32>(hash >> 32), static_cast<uint32>(hash), 0);
     tag_.locktag_type = LOCKTAG_USERLOCK;
     pg::call([&] { (void)LockAcquire(&tag_, ExclusiveLock, false, false); });

@@ -1,8 +1,8 @@
-// What this server knows of rows that Citus keeps on its workers.
-// Used by key_table, mark, effect and write_after_rollback.
+// What the local PostgreSQL server can find out about rows that Citus keeps on its workers.
+// Used by key_table.cpp, mark.cpp, async_claim.cpp, effect.cpp and write_after_rollback.cpp.
 //
-// A write on a worker gives the transaction no id here, and a wait on a worker ignores the lock_timeout
-// of this session.
+// Citus needs special care because a write on a worker gives the local transaction no id, and a wait on a worker
+// ignores the lock_timeout of this session.
 #pragma once
 
 #include <vector>
@@ -12,34 +12,37 @@
 
 namespace idempotency::citus {
 
-/// Starts to listen to the server's transaction events. Called by _PG_init.
+/// Starts to listen to PostgreSQL's transaction events. Called by _PG_init.
 void watch_transactions();
 
-/// Whether this database has the extension citus. The other functions are only for such a database.
+/// Whether this database has the extension citus. Call the functions below only if it has.
 [[nodiscard]] bool is_installed();
 
 /// Whether Citus manages the rows of this table.
 [[nodiscard]] bool manages(Oid table);
 
-/// The tables that this transaction has locked for a write that was not rolled back. Such a lock is the only trace of
-/// COPY, and of an UPDATE within WITH. This reads the locks of all sessions, so ask only when nothing else tells.
+/// The tables that this transaction has locked for a write that was not rolled back. Such a lock is the only local
+/// trace of COPY, and of an UPDATE within WITH. This function reads the locks of all sessions, so try cheaper checks
+/// first.
 [[nodiscard]] std::vector<Oid> written_tables();
 
-/// Whether a function can have run on a worker as part of this transaction. Its writes leave no trace on this server.
+/// Whether Citus may have run a function on a worker as part of this transaction. The writes of such a function leave
+/// no trace on the local server.
 [[nodiscard]] bool may_have_delegated();
 
-/// Whether the latest savepoint has run a command that writes, and was not rolled back. In doubt it is false.
-/// @param since a savepoint that began before this command does not count
+/// Whether the latest savepoint has run a command that writes, and was not rolled back. Returns false if in doubt.
+/// @param since a command id. A savepoint that began before that command is ignored.
 [[nodiscard]] bool has_written_in_savepoint(CommandId since);
 
-/// Makes the requests with one key wait for each other on this server, where lock_timeout counts and pg_locks shows
-/// them. The primary key on the worker still decides, so a request without this lock is safe.
+/// Makes the requests with the same key wait for each other on the local server, where lock_timeout applies and
+/// pg_locks shows the wait. The primary key on the worker still decides who gets the key, so a request without this
+/// lock is safe.
 class KeyLock {
 public:
     /// @throws pg::ServerError 55P03 if the wait reached lock_timeout
     KeyLock(const Uuid& principal_id, const Uuid& key);
 
-    /// Else it ends with the (sub)transaction.
+    /// Releases the lock early. Without this call, the lock is held until the (sub)transaction ends.
     void release();
 
 private:

@@ -1,9 +1,10 @@
-// The check of deferred constraints where a handler would have committed.
+// Checks deferred constraints at the point where a handler commits. Its COMMIT only releases a savepoint, so PostgreSQL
+// does not check them there.
 #pragma once
 
 namespace idempotency::deferred {
 
-/// Call it once, when the library is loaded.
+/// Starts to listen to PostgreSQL's transaction events and to changes of constraints. Called by _PG_init.
 void watch_transactions();
 
 }  // namespace idempotency::deferred

@@ -1,5 +1,5 @@
-// Calls the functions of sql/labels.sql.
-// Called by request, open and close.
+// Calls the functions of sql/labels.sql. A label is a prefix of the column action, such as "(draft) ".
+// Called by request.cpp, open.cpp and close.cpp.
 #include "labels.hpp"
 
 #include <cstring>
@@ -7,10 +7,12 @@
 namespace idempotency::labels {
 namespace {
 
-/// More than the requests of one form that run at the same time.
+/// How often claim_over_draft() tries. It has to try again only if a concurrent request of the same form has left a new
+/// draft, so the limit is higher than any likely number of such requests.
 constexpr int tries_max = 100;
 
-/// Before the update of the SQL objects, no row has a label. Needs a connection to SPI.
+/// Whether the database has the functions of sql/labels.sql, which came with version 1.4. Until ALTER EXTENSION has
+/// added them, no row has a label. Needs a connection to SPI.
 bool has_functions() { return has_sql_of("1.4"); }
 
 bool is_of_other_kind(const char* schema, const Uuid& principal_id, const Uuid& key, std::optional<Datum> action,
@@ -25,7 +27,7 @@ bool is_of_other_kind(const char* schema, const Uuid& principal_id, const Uuid& 
 
 struct Taken {
     bool was_draft = false;
-    std::optional<std::string> draft = {};  ///< nothing if a concurrent request was faster
+    std::optional<std::string> draft = {};  ///< the deleted row, or nothing if a concurrent request was faster
 };
 
 Taken take_draft(const char* schema, const Request& request) {
@@ -47,7 +49,8 @@ Taken take_draft(const char* schema, const Request& request) {
 }  // namespace
 
 bool could_be_step(const Uuid& key, std::string_view given) {
-    // A key of the format text has this version too, but it is a hash of what was sent.
+    // The keys of steps are UUIDs of version 8. The key format "text" yields version 8 too, but by hashing what the
+    // client sent, so the client cannot choose the result. That is why the key also has to occur in the given text.
     return key.version() == 8 && strcasestr(std::string(given).c_str(), key.to_string().c_str()) != nullptr;
 }
 
@@ -64,7 +67,8 @@ bool step_has_found_header(const char* schema, const Uuid& principal_id, const U
 FormClaim claim_over_draft(const KeyTable& table, const Request& request) {
     for (int tries = 1;; ++tries) {
         Taken taken = take_draft(table.schema(), request);
-        // Also without a draft: the first click of a double click may have replaced it just now.
+        // Claim again even if no draft was found, because the first click of a double click may have replaced the draft
+        // just now.
         const Claim result = claim(table, request);
         if (result.outcome != Outcome::reuse || !taken.was_draft || tries == tries_max) {
             return {result, std::move(taken.draft)};

@@ -1,5 +1,7 @@
-// Rows that are more than the response to one request: steps, which a header must not reach, and the drafts of a form.
-// sql/labels.sql has the rules. Used by request, open and close.
+// Special rows of idempotency_keys, which have a label before their action. "(header) " keeps a client's key apart from
+// the key of a step, so that no header can replay a step. "(draft) " is on the response to a form's preview or
+// autosave, which a later request of that form may replace.
+// sql/labels.sql has the rules. Used by request.cpp, open.cpp and close.cpp.
 #pragma once
 
 #include <optional>
@@ -10,32 +12,33 @@
 
 namespace idempotency::labels {
 
-/// Whether the client has sent this very key, and it is of the kind that steps have.
-/// @param given the value of the header or of the field
+/// Whether a client's key could be the key of a step: it is a UUID of version 8, as the keys of steps are, and the
+/// client has sent that UUID itself rather than a text that was hashed.
+/// @param given the value of the header Idempotency-Key, or of the form's hidden field
 [[nodiscard]] bool could_be_step(const Uuid& key, std::string_view given);
 
-/// The action for the row of such a key.
-/// @param action text
-/// @return text
+/// Puts the label "(header) " before the action, for a key for which could_be_step() is true.
+/// @param action a Datum of the type text, as is the result
 [[nodiscard]] Datum action_of_header(Datum action);
 
-/// Whether such a key has found the row of a step.
-/// @param action text, without a label; nothing for a lookup
+/// Whether the row that is stored under a client's key belongs to a step.
+/// @param action the request's action as text, without a label. idempotency_find_request has no action to pass.
 [[nodiscard]] bool header_has_found_step(const char* schema, const Uuid& principal_id, const Uuid& key,
                                          std::optional<Datum> action);
 
-/// Whether a step has found the row of such a key.
+/// Whether the row that is stored under a step's key belongs to a request whose client sent that key.
 [[nodiscard]] bool step_has_found_header(const char* schema, const Uuid& principal_id, const Uuid& key);
 
 struct FormClaim {
     Claim claim;
-    std::optional<std::string> replaced_draft = {};  ///< the deleted row, for end_form
+    std::optional<std::string> replaced_draft = {};  ///< the deleted draft as JSON, which end_form() may restore
 };
 
-/// Claims the key of a form after the outcome reuse. If its row is a draft, this request takes its place.
+/// Claims the key of a form again, after a first claim has returned Outcome::reuse. If the stored row is a draft, this
+/// function deletes the draft, so that the request gets the key.
 [[nodiscard]] FormClaim claim_over_draft(const KeyTable& table, const Request& request);
 
-/// The success of a form that has no steps.
+/// What end_form() needs to know about a successful response to a form that has no steps.
 struct FormSuccess {
     int status;
     bool by_script;
@@ -43,7 +46,8 @@ struct FormSuccess {
     std::optional<std::string_view> replaced_draft;
 };
 
-/// Makes the completed row a draft, or brings back the one that it has replaced.
+/// Finishes the row of a form after its response was stored. If the request has replaced a draft but had no effect,
+/// that draft is restored. Otherwise a 2xx becomes a draft if a script sent the form, or if the request had no effect.
 void end_form(const char* schema, const Uuid& principal_id, const Uuid& key, const FormSuccess& success);
 
 }  // namespace idempotency::labels

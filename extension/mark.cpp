@@ -1,5 +1,5 @@
-// idempotency_mark: notes in the key of an attempt with own commits that its handler has written. sql/own_commits.sql
-// describes the row.
+// idempotency_mark: records in the row of a key that a handler with own commits has written.
+// sql/own_commits.sql describes the row.
 #include "mark.hpp"
 
 #include "citus.hpp"
@@ -11,13 +11,14 @@
 namespace idempotency {
 namespace {
 
-/// In doubt it is true.
+/// Whether this transaction has written anything, locally or on a worker of Citus. Returns true if in doubt.
 bool has_written() {
     return TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
            (citus::is_installed() && (!citus::written_tables().empty() || citus::may_have_delegated()));
 }
 
-/// In doubt it is false. sql/bookkeeping.sql has the rule.
+/// Whether this transaction has written only to the tables in idempotency.bookkeeping_tables, and so needs no mark.
+/// Returns false if in doubt. sql/bookkeeping.sql makes the decision.
 bool wrote_only_bookkeeping_tables(const char* schema) {
     static pg::Statement wrote_only("SELECT WHERE %s.idempotency_wrote_only($1)");
     const std::string tables = settings::bookkeeping_tables();
@@ -30,8 +31,9 @@ bool wrote_only_bookkeeping_tables(const char* schema) {
 
 bool is_on_workers(const OwnedTable& table) { return citus::is_installed() && citus::manages(table.id); }
 
-/// The owner, except with Citus. That has a connection to a worker for each role, and lets only one of them write to
-/// the same shards.
+/// The role that writes the mark, which is usually the owner of idempotency_keys. With Citus it is the current role, if
+/// that role has the privileges, because Citus opens a separate connection to a worker for each role, and lets only one
+/// of those connections write to the same shards.
 Oid role_for(const OwnedTable& table) {
     if (!is_on_workers(table)) {
         return table.owner;
@@ -42,8 +44,8 @@ Oid role_for(const OwnedTable& table) {
     return may_mark ? GetUserId() : table.owner;
 }
 
-/// Locks the row if it still needs its mark. A wait on a worker of Citus would ignore lock_timeout,
-/// so this asks again and again.
+/// Locks the row of the attempt if it is not marked yet. A wait for a lock on a worker of Citus would ignore
+/// lock_timeout, so this function polls with SKIP LOCKED until that timeout.
 void lock_on_worker(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     static pg::Statement try_lock(
         "SELECT FROM %s.idempotency_keys"
@@ -77,15 +79,18 @@ void lock_on_worker(const OwnedTable& table, const Uuid& principal_id, const Uui
              "Roll back. If the handler is only slow, set idempotency.takeover_after higher.");
 }
 
-/// It works for every role, because a handler can change its role. The id of the attempt is the permission.
-/// @param always as a library passes it for a mark on a second connection, beside an open transaction of the handler
+/// Marks the key of an attempt. Every role may do so, because a handler can change its role. Knowing the id of the
+/// attempt is the permission.
+/// @param always the argument of idempotency_mark. A library passes true when it marks on a second connection, so an
+///   open transaction of the handler may hold a lock on the row.
 /// @throws pg::ServerError IK008 if the key does not belong to this attempt
 void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt, bool always) {
     static pg::Statement first_mark(
         "UPDATE %s.idempotency_keys SET response_status = 101"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
         " RETURNING CASE WHEN response_body ? 'first_status' THEN response_body ->> 'keep_until' END");
-    // The end of an attempt has shortened the life of its row. Citus cannot cast a column to a time within an UPDATE.
+    // If the attempt has already ended without a mark, its row expires soon, so a late mark sets the expiry back to
+    // keep_until. That takes a second statement, because Citus cannot cast a column to a timestamp within an UPDATE.
     static pg::Statement prolong(
         "UPDATE %s.idempotency_keys SET expires_at = $3::timestamptz WHERE principal_id = $1 AND key = $2");
     static pg::Statement earlier_mark(
@@ -97,8 +102,8 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
     const pg::LocalSettings settings;
     // A scan of a small table would make SERIALIZABLE transactions conflict with the requests of other keys.
     settings.set("enable_seqscan", "off");
-    // An open transaction of the same handler holds the row if it has deleted the principal.
-    // The server cannot see that deadlock.
+    // If the handler has deleted its principal in a transaction that is still open, that transaction locks the key's
+    // row while the handler waits for this mark. PostgreSQL cannot detect such a deadlock, so we limit the wait.
     if (LockTimeout == 0) {
         settings.set("lock_timeout", "1min");
     }

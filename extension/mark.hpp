@@ -1,5 +1,5 @@
-// The mark of an attempt that claims and marks its key in one transaction.
-// Used by open.
+// The option mark_first of idempotency_open, which claims and marks a key in one transaction, before the handler runs.
+// Used by open.cpp.
 #pragma once
 
 #include "key_table.hpp"
@@ -9,8 +9,8 @@ namespace idempotency {
 /// Marks a key that this transaction has claimed.
 void mark_claimed_key(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt);
 
-/// Takes back the mark of an earlier idempotency_open of the same attempt. Its reply was lost, so no handler has run,
-/// and the attempt can claim the key again.
+/// Takes back the mark that an earlier call of idempotency_open has committed for the same attempt. The reply to that
+/// call was lost, so no handler has run, and the attempt can claim the key again.
 void unmark_lost_claim(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt);
 
 }  // namespace idempotency

@@ -1,6 +1,7 @@
 // idempotency_lookup, idempotency_open_cases and idempotency_stored_secrets, which report on the keys to roles that may
-// not read the table. Each runs a function that both installations share, with the privileges of the table's owner.
-// SECURITY DEFINER would run it as a superuser, and even a read of the table can run code of that owner.
+// not read idempotency_keys. Each calls an SQL function that the extension shares with the SQL-only installation, with
+// the privileges of the table's owner. SECURITY DEFINER would be unsafe: it would run as a superuser, and even a read
+// of the table can run code that the table's owner has written.
 #include <optional>
 
 #include "key_table.hpp"
@@ -20,8 +21,9 @@ void return_rows(FunctionCallInfo fcinfo) {
     }
 }
 
-/// Returns the rows of a statement that runs as the owner of the table of keys. No policy applies, even a forced one.
-/// @param statement has the table as its first parameter, before the arguments
+/// Runs a statement as the owner of idempotency_keys, and returns its rows. Row-level security does not apply, even
+/// with FORCE ROW LEVEL SECURITY.
+/// @param statement gets the table as $1, followed by `arguments`
 template <typename... Parameter>
 Datum report(FunctionCallInfo fcinfo, pg::Statement& statement, const Parameter&... arguments) {
     const OwnedTable table = lock_owned_table(schema_of(fcinfo->flinfo->fn_oid), AccessShareLock);

@@ -1,5 +1,5 @@
 // Turns synchronous_commit off for a transaction that has added no WAL since its claim.
-// Called by open, and by the server's callbacks.
+// Called by open.cpp, and by PostgreSQL's transaction callbacks.
 #include "http/async_claim.hpp"
 
 #include <algorithm>
@@ -13,8 +13,8 @@ namespace {
 
 XLogRecPtr end_of_claim = InvalidXLogRecPtr;
 
-/// Whether a table that this transaction has locked has a trigger besides those of its foreign keys. May raise a
-/// server error.
+/// Whether a table has a trigger besides the internal ones of its foreign keys. The caller must have locked the table.
+/// May raise a server error.
 bool has_trigger_of_user(Oid table_id) {
     Relation table = table_open(table_id, NoLock);
     const TriggerDesc* const triggers = table->trigdesc;
@@ -32,7 +32,8 @@ void commit_asynchronously() {
     });
 }
 
-/// Deferred triggers and held cursors have run before XACT_EVENT_PRE_COMMIT, so their writes count.
+/// Just before COMMIT, turns synchronous_commit off if the claim is still the transaction's last WAL record. Deferred
+/// triggers and held cursors run before XACT_EVENT_PRE_COMMIT, so the comparison sees their writes too.
 void on_transaction_event(XactEvent event, void* /*argument*/) {
     const bool wrote_only_claim = end_of_claim != InvalidXLogRecPtr && end_of_claim == XactLastRecEnd;
     end_of_claim = InvalidXLogRecPtr;
@@ -46,7 +47,8 @@ void on_transaction_event(XactEvent event, void* /*argument*/) {
 void watch_transactions() { RegisterXactCallback(on_transaction_event, nullptr); }
 
 void note(const char* schema, Oid partition) {
-    // With Citus, a write on a worker leaves no WAL here, and this commit decides whether that write commits.
+    // With Citus the commit always waits for the disk. A write on a worker leaves no local WAL, so we would miss it,
+    // and the local commit decides whether that write commits.
     if (citus::is_installed() || !OidIsValid(partition)) {
         return;
     }

@@ -1,18 +1,19 @@
-// The claim of own commits need not wait for the disk. The commit of its mark or of its response flushes the claim
-// too, and if a crash loses the claim before that, the mark fails. Any other write has to be as durable as the user
-// has asked, and it can still follow the claim, so the decision is made at COMMIT.
+// Lets the claim of an attempt with own commits commit without waiting for the disk. That is safe because the commit of
+// the mark or of the response flushes the claim too, and if a crash loses the claim before then, the mark fails. Any
+// other write has to be as durable as the user has asked. Such a write can follow the claim in the same transaction, so
+// we decide only at COMMIT whether to wait.
 #pragma once
 
 #include "pg/server.hpp"
 
 namespace idempotency::async_claim {
 
-/// Starts to listen to the server's transaction events. Called by _PG_init.
+/// Starts to listen to PostgreSQL's transaction events. Called by _PG_init.
 void watch_transactions();
 
-/// Says that all which this transaction has written so far is the claim of an attempt. Called by open.
-/// The claim still waits if a user's trigger on the table of keys may have written too.
-/// @param partition the table or partition that has the row. If it is invalid, the claim waits.
+/// Records that this transaction has written nothing but the claim of an attempt so far. Called by open.cpp.
+/// The commit still waits for the disk if idempotency_keys has a user's trigger, which may have written too.
+/// @param partition the table or partition that has the key's row. With InvalidOid, the commit waits for the disk.
 void note(const char* schema, Oid partition);
 
 }  // namespace idempotency::async_claim

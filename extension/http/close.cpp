@@ -26,12 +26,13 @@ constexpr Members::Known response_members[] = {
     {"secret", boolean},     {"resource_id", string}, {"has_effect", boolean}, {"temporary", boolean},
     {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean}};
 
-/// A new attempt can succeed at once.
+/// Whether the SQLSTATE is a conflict with another transaction, after which a new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {
     return sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
 }
 
-/// A later retry can succeed, so an error response that follows is not final.
+/// Whether the SQLSTATE is an error that may be gone when the client retries. If a handler responds with an error after
+/// such a failure, its response is not stored.
 bool is_temporary(std::string_view sqlstate) {
     return sqlstate.starts_with("08") || sqlstate.starts_with("53") || sqlstate.starts_with("57") ||
            sqlstate == "25006" || sqlstate == sqlstate::request_in_progress;
@@ -74,15 +75,16 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
         given.location = claim.string("location").value_or("");
     }
     if (given.is_secret) {
-        given.headers->clear();  // the library has the true ones
+        given.headers->clear();  // the library passes only placeholders for a secret, and keeps the real headers
     } else {
         add_body(given, arguments);
     }
     return given;
 }
 
-/// A write that follows would commit although the response does not know of it. The end of the savepoint lifts this, so
-/// deferred triggers can still write. Without a savepoint they could not.
+/// Makes the current savepoint read-only, because a write after idempotency_close would commit although the stored
+/// response does not reflect it. The restriction ends with the savepoint, so deferred triggers can still write at
+/// COMMIT. Outside of a savepoint it would break those triggers, so this function then does nothing.
 void forbid_writes() {
     if (IsSubTransaction()) {
         pg::call([] {
@@ -92,10 +94,10 @@ void forbid_writes() {
     }
 }
 
-/// Binds a key to the fingerprint of its request, which has no response yet.
-/// Only the same request can claim it from then on.
-/// @param is_form whether the request takes the place of a draft
-/// @return started if the key is bound now, or was before
+/// Stores a row with the request's fingerprint and status_in_steps, but no response. From then on the key is "bound":
+/// only a request with the same fingerprint can claim it.
+/// @param is_form whether the key comes from a form, in which case the request may replace a draft
+/// @return a claim with Outcome::started if the key is now bound to this request, by this call or an earlier one
 Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form) {
     const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
     if (row && row->is_in_steps() && row->same_request && row->expires_at > request.called_at) {
@@ -139,7 +141,7 @@ public:
             return {"send"};
         }
         if (claim_.boolean("is_form")) {
-            return {"send"};  // the corrected form comes with the same key
+            return {"send"};  // do not store the error, because the corrected form comes with the same key
         }
         if (std::ranges::any_of(sqlstates, is_temporary)) {
             return {"send"};  // a later retry can succeed
@@ -159,7 +161,8 @@ public:
 
 private:
     [[nodiscard]] Next store(const HandlerResponse& given) const {
-        const std::optional<labels::FormSuccess> form = form_success(given);  // before our own write
+        // form_success() asks whether the handler has written, so it has to run before end_request() writes the row.
+        const std::optional<labels::FormSuccess> form = form_success(given);
         const End end = end_request(function_, principal_id_, key_, given);
         if (!end.commits) {
             return {"send"};
@@ -172,7 +175,8 @@ private:
         return with_response("commit", {given.status, end.headers, end.new_body});
     }
 
-    /// @return nothing if the response has nothing to do with drafts
+    /// Collects what labels::end_form() needs.
+    /// @return nothing if the response can neither become a draft nor restore one
     [[nodiscard]] std::optional<labels::FormSuccess> form_success(const HandlerResponse& given) const {
         if (!claim_.boolean("is_form") || claim_.boolean("has_steps") || claim_.string("step_key")) {
             return std::nullopt;
@@ -185,9 +189,10 @@ private:
                                    replaced_draft};
     }
 
-    /// Binds the key of the request to its fingerprint.
-    /// That waits until now, since steps can run beside and inside of each other.
-    /// @return the response of the request, if this step must not commit
+    /// Binds the key of the HTTP request to its fingerprint, as bind_to_steps() describes. We do so at the end of a
+    /// step and not at its start, because steps can run in parallel or nested, and would wait for each other's lock on
+    /// that key.
+    /// @return the response to send for the whole request, if this step must not commit
     [[nodiscard]] std::optional<HttpResponse> bind_request() const {
         const Request request = request_of(claim_, principal_id_, claim_.required_uuid("key"));
         const std::string_view correlation_id = claim_.string("correlation_id").value_or("");
@@ -197,7 +202,9 @@ private:
             return response_to(bound, claim_.string("location").value_or(""), correlation_id);
         } catch (const pg::ServerError& error) {
             if (error.sqlstate() == ERRCODE_FOREIGN_KEY_VIOLATION) {
-                require_no_retry(schema_of(function_), principal_id_, claim_.datum());  // fails for a step
+                // The step may have deleted its own principal. For a step, this call always throws, with a clearer
+                // error.
+                require_no_retry(schema_of(function_), principal_id_, claim_.datum());
             }
             if (error.sqlstate() != sqlstates::request_in_progress) {
                 throw;
@@ -214,9 +221,12 @@ private:
         }
     }
 
-    /// Such a redirect is rolled back, but its client may end at a success.
+    /// Raises an error if the handler has had an effect and then responds with a 3xx that is not a success, such as a
+    /// 307. The effect would be rolled back, although the client may follow the redirect and see a success.
     void require_no_effect(int status) const {
-        const bool has_hook = response_.boolean("has_effect") && !claim_.boolean("has_steps");  // steps stay
+        // With steps, has_effect is no sign of a hook. Steps have committed already, so the rollback does not lose
+        // them.
+        const bool has_hook = response_.boolean("has_effect") && !claim_.boolean("has_steps");
         const bool is_not_modified = status == 304 && !is_undone_ && effect::has_changed_nothing(started_);
         if (has_hook || (!is_not_modified && has_written())) {
             pg::fail(sqlstates::status_not_final, "status " + std::to_string(status) + " after a write is not final",
@@ -242,7 +252,7 @@ private:
     const Members& claim_;
     const Members& response_;
     Uuid principal_id_;
-    Uuid key_;  ///< of the step, if it is one
+    Uuid key_;  ///< the key of the step if this call closes a step, otherwise that of the HTTP request
     StartedRow started_;
     bool is_undone_;
 };

@@ -1,5 +1,5 @@
-// The cookies that a route has named for its retries. sql/cookies.sql has their format.
-// Used by open, close and own_commits.
+// Stores and replays the cookies that a route lists in its rule replay_cookies. sql/cookies.sql has their format.
+// Used by open.cpp, close.cpp and own_commits.cpp.
 #pragma once
 
 #include <string>
@@ -9,15 +9,15 @@
 
 namespace idempotency::cookies {
 
-/// Adds the cookies of a response to its row, which this transaction has just completed. Does nothing without any,
-/// or with a secret.
-/// @param headers of the response, as a JSON object
-/// @param response the argument of idempotency_close
+/// Adds the cookies of a response to the key's row, which this transaction has just completed. Does nothing if the
+/// response has no cookies to store, or has a one-time secret.
+/// @param headers the headers of the response, as a JSON object
+/// @param response the argument `response` of idempotency_close
 void store(const char* schema, const Uuid& principal_id, const Uuid& key, const std::string& headers,
            const Members& response);
 
-/// @param headers of a replay, as a JSON object
-/// @return the same, with the cookies of the stored response
+/// Returns the headers of a replay with the cookies of the stored response added.
+/// @param headers a JSON object, as is the result
 [[nodiscard]] std::string add_to(const char* schema, const std::string& headers, const Response& stored);
 
 }  // namespace idempotency::cookies

@@ -1,5 +1,5 @@
-// Whether an operation has had an effect since its key was started.
-// Called by ending and close.
+// Finds out whether a handler has written or notified since its key was claimed.
+// Called by end_request.cpp and close.cpp.
 #include "http/effect.hpp"
 
 #include <algorithm>
@@ -10,17 +10,19 @@
 namespace idempotency::effect {
 namespace {
 
-/// The server counts the commands that write or lock rows, also those of functions and triggers.
+/// Whether a command has written or locked rows since the claim. PostgreSQL's command counter counts such commands,
+/// including those in functions and triggers.
 bool has_run_command(const StartedRow& started) {
     const CommandId next_command = pg::call([] {
-        CommandCounterIncrement();  // the calling statement may be the one that writes
+        // The statement that calls us may itself have written, which the counter shows only after an increment.
+        CommandCounterIncrement();
         return GetCurrentCommandId(false);
     });
     return next_command != started.next_command;
 }
 
-/// The server shows pending notifications in one place only: it refuses to prepare such a transaction. That check
-/// changes nothing.
+/// Whether this transaction has a pending NOTIFY. PostgreSQL has no function that tells, but AtPrepare_Notify() raises
+/// an error in that case, because such a transaction cannot be prepared. The call has no side effects.
 bool has_notified() {
     try {
         pg::call([] { AtPrepare_Notify(); });
@@ -43,8 +45,8 @@ bool may_have_written(const char* schema) {
     return statement.execute(schema, {{REGCLASSOID, ObjectIdGetDatum(keys)}}, pg::Sees::now) > 0;
 }
 
-/// A write on a worker of Citus that the server may not have counted as a command.
-/// One from before the key was started counts too.
+/// Whether this transaction may have written on a worker of Citus, which the local command counter can miss. The result
+/// is also true for a write from before the claim.
 bool may_be_on_worker(const char* schema) {
     if (!citus::is_installed()) {
         return false;
@@ -64,8 +66,8 @@ bool may_remain(const StartedRow& started, const char* schema) {
     return has_notified() || (has_run_command(started) && may_have_written(schema)) || may_be_on_worker(schema);
 }
 
-// The server lists the subtransactions that have written, and takes one off when it is rolled back.
-// The list ends after 64.
+// MyProc lists the subtransactions that have written, and PostgreSQL removes an entry when it is rolled back. So we
+// look for an entry that is newer than the claim. The list holds only 64 entries, so we can miss a later one.
 bool is_in_savepoint(const StartedRow& started) {
     if (citus::is_installed() && citus::has_written_in_savepoint(started.next_command)) {
         return true;
@@ -75,7 +77,8 @@ bool is_in_savepoint(const StartedRow& started) {
            std::ranges::any_of(written, [&](TransactionId xid) { return TransactionIdFollows(xid, started.xid); });
 }
 
-// The first row that a savepoint changes gives it a transaction id. With Citus that row can be on another server.
+// A savepoint gets a transaction id when it first changes a row. With Citus that row can be on a worker, so a missing
+// id proves nothing.
 bool has_changed_nothing(const StartedRow& started) {
     return OidIsValid(started.table) && !TransactionIdIsValid(GetCurrentTransactionIdIfAny()) &&
            !is_in_savepoint(started) && !has_notified() && !citus::is_installed();

@@ -1,26 +1,26 @@
-// Whether an operation has had an effect since its key was started.
-// A page or a redirect without one leaves the key free.
-// Used by ending and close.
+// Finds out whether a handler has had an effect, a write or a notification, since its key was claimed.
+// An HTML page or a redirect is stored only after an effect, and otherwise leaves the key free.
+// Used by end_request.cpp and close.cpp.
 #pragma once
 
 #include "key_table.hpp"
 
 namespace idempotency::effect {
 
-/// Whether the operation has sent a notification, or has run a command that writes or locks rows. It counts even if it
-/// was rolled back.
-/// @param schema of the extension
+/// Whether the handler has sent a notification, or has run a command that writes or locks rows. Such a command counts
+/// even if it was rolled back.
+/// @param schema the schema of the extension
 [[nodiscard]] bool was_attempted(const StartedRow& started, const char* schema);
 
-/// Whether a notification or a write of the operation may still commit. In doubt it is true.
-/// This reads pg_locks, which takes longer.
+/// Whether a notification or a write of the handler may still commit. Returns true if in doubt.
+/// This function reads pg_locks, so it is slower than was_attempted().
 [[nodiscard]] bool may_remain(const StartedRow& started, const char* schema);
 
-/// Whether a savepoint has written or locked rows since the key was started, and was not rolled back.
-/// In doubt it is false.
+/// Whether a savepoint has written or locked rows since the key was claimed, and was not rolled back.
+/// Returns false if in doubt.
 [[nodiscard]] bool is_in_savepoint(const StartedRow& started);
 
-/// Whether the savepoint of the operation has surely changed no row, even if it has run an UPDATE.
+/// Whether it is certain that the handler's savepoint has changed no row, as after an UPDATE that matched none.
 [[nodiscard]] bool has_changed_nothing(const StartedRow& started);
 
 }  // namespace idempotency::effect

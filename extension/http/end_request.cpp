@@ -1,5 +1,5 @@
 // Which responses of a handler are stored, and how: plain JSON, whole responses, pages, redirects and one-time secrets.
-// Called by request and close.
+// Called by request.cpp, close.cpp and own_commits.cpp.
 #include "http/end_request.hpp"
 
 #include "complete.hpp"
@@ -29,20 +29,21 @@ std::string_view body_of(const HandlerResponse& given) {
     return given.body ? pg::bytes_of(*given.body) : std::string_view();
 }
 
-/// Making jsonb of a long body, and text again, takes longer than all the rest of a request.
+/// Whether a body is longer than idempotency.jsonb_limit, and so is stored as it was sent. Converting a long body to
+/// jsonb and back to text would take longer than all the rest of the request.
 bool is_above_jsonb_limit(std::string_view body) {
     return static_cast<std::int64_t>(body.size()) > settings::jsonb_limit();
 }
 
 struct Parsed {
     Response response;
-    std::optional<Datum> text = {};  ///< of its JSON, if that was printed on the way
+    std::optional<Datum> text = {};  ///< the body as jsonb prints it, if read_usual_json() has already made that text
     bool is_kept_as_sent = false;
 };
 
-/// The status, the resource, and the body if it is JSON. Of a body that is kept as it was sent,
-/// it has only the outline.
-/// @param needs_json whether any other body is an error
+/// Builds the Response to store: the status, the resource id, and the body as jsonb if it is JSON. If the body is too
+/// long for jsonb and so is kept as it was sent, the Response has only the result of outline_or_nothing().
+/// @param needs_json whether a body that is not JSON raises an error
 Parsed parse(const HandlerResponse& given, bool needs_json) {
     Parsed parsed{{static_cast<std::int16_t>(given.status), {}, given.resource_id}};
     if (!needs_json && !may_be_json(given)) {
@@ -66,7 +67,8 @@ Parsed parse(const HandlerResponse& given, bool needs_json) {
     return parsed;
 }
 
-/// The headers to send, and whether a retry gets them from the stored JSON alone.
+/// The headers to send. is_plain is true if a replay can derive all of them from the status, resource id and JSON body,
+/// so that they need not be stored.
 struct Sent {
     std::string headers;
     bool is_plain;
@@ -81,13 +83,13 @@ Sent sent_with(const HandlerResponse& given, const Parsed& parsed) {
     return {headers_of(response, given.location, *given.headers).text(), false};
 }
 
-/// A page or a redirect without an effect leaves the key free, so that a corrected form can use it.
+/// An HTML page or a redirect without an effect leaves the key free, so that a corrected form can use the same key.
 bool leaves_key_free(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given) {
     if (given.has_effect || !(given.is_redirect || given.is_page())) {
         return false;
     }
     const StartedRow& started = started_row(principal_id, key);
-    // Most redirects follow a write, so they are not worth the closer look.
+    // Most redirects follow a write, so for them we skip effect::may_remain(), which is more exact but slower.
     const char* const schema = schema_of(function);
     return given.is_redirect ? !effect::was_attempted(started, schema) : !effect::may_remain(started, schema);
 }
@@ -105,7 +107,8 @@ bool HandlerResponse::passes_on_request_in_progress() const {
     return status == 409 && string_member(parse(*this, false).response.body, "code") == "request_in_progress";
 }
 
-// An error page leaves nothing behind, so the corrected form can use the key. Nor does an error with a secret.
+// An HTML error page is not stored, so that the corrected form can use the same key. An error with a one-time secret is
+// not stored either.
 bool HandlerResponse::may_be_final() const {
     return succeeds() || is_final_anyway || (is_final_error(status) && !is_page() && !is_secret);
 }

@@ -1,5 +1,5 @@
 // The end of an HTTP request: whether the response of its handler is stored, and in which form.
-// Used by request and close.
+// Used by request.cpp, close.cpp and own_commits.cpp.
 #pragma once
 
 #include <optional>
@@ -10,41 +10,47 @@
 
 namespace idempotency {
 
-/// The response of a handler, as the client library gives it.
+/// The response of a handler, as the client library passes it.
 struct HandlerResponse {
     int status = 0;
-    std::optional<Headers> headers;  ///< nothing if the body has to be JSON, and has only our headers
-    std::optional<Datum> body;       ///< text, or bytea if it is binary; never empty
+    /// Nothing if the caller passes no headers, as idempotency_end_request does. The body then has to be JSON, and the
+    /// response gets only the headers that we add.
+    std::optional<Headers> headers;
+    std::optional<Datum> body;  ///< text, or bytea if is_binary; never empty
     bool is_binary = false;
-    bool is_redirect = false;  ///< see is_redirect()
+    bool is_redirect = false;  ///< whether the response is a 301, 302 or 303 with a Location
     bool is_secret = false;
-    bool has_effect = false;       ///< outside of this transaction
-    bool is_final_anyway = false;  ///< whatever its status is, because its handler has committed a write
+    bool has_effect = false;       ///< whether the handler had an effect outside of this transaction, such as a step
+    bool is_final_anyway = false;  ///< store the response whatever its status is, as decided for own commits
     std::optional<Uuid> resource_id;
-    std::string_view location;   ///< of a 201, with {resource_id}
+    std::string_view location;   ///< the template for the Location of a 201, such as /orders/{resource_id}
     std::optional<Datum> claim;  ///< jsonb, if the response comes from idempotency_close
 
-    /// Whether its effect commits.
+    /// Whether the response is a success, a 2xx or a redirect, so that the handler's writes commit.
     [[nodiscard]] bool succeeds() const;
     [[nodiscard]] bool is_page() const;
-    /// Whether it is the problem of another service, whose request is still running.
-    /// This one has no final response yet either.
+    /// Whether the handler passes on a 409 request_in_progress that it got from another service. The other service has
+    /// no final response yet, so our request has none either.
     [[nodiscard]] bool passes_on_request_in_progress() const;
-    /// False if it leaves the key free, whatever its body says.
+    /// Whether the status and the headers allow this response to be stored. If not, the key stays free for a retry.
     [[nodiscard]] bool may_be_final() const;
 };
 
-/// Whether the browser goes on to another page, as after a success.
+/// Whether the response is a 301, 302 or 303 with a Location. We treat such a redirect as a success, because it is how
+/// a browser is sent on to the next page after a form has succeeded.
 [[nodiscard]] bool is_redirect(int status, const Headers& headers);
 
-/// The response to send after the end of the transaction.
+/// Whether to commit the request's transaction, and the headers and body to send afterwards.
 struct End {
-    bool commits = false;  ///< also if nothing is stored: without a key, or if the key was given back
+    /// Can be true although nothing is stored: the request has no key, or its response leaves the key free.
+    bool commits = false;
     std::string headers = "{}";
-    std::optional<Datum> new_body;  ///< text, if a retry gets other bytes than those of the handler
+    std::optional<Datum> new_body;  ///< text to send in place of the handler's body, so that it matches a replay
 };
 
-/// Completes the key with the response, or gives it back, or leaves it in progress if the response is not final.
+/// Ends a request whose key this transaction has claimed. A final response is stored, except that an HTML page or a
+/// redirect without an effect deletes the key's row. If the response is not final, the key stays in progress, and the
+/// caller has to roll back.
 /// @param function the OID of any function of the extension
 [[nodiscard]] End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given);
 

@@ -1,6 +1,5 @@
-// Responses over HTTP: their headers, our own errors as problem documents (RFC 9457),
-// and how a whole response is stored.
-// Used by ending, refusals and the HTTP functions.
+// HTTP responses: their headers, our own errors as problem documents (RFC 9457), and how a response is stored.
+// Used by end_request.cpp, refusals.cpp and the SQL functions for HTTP.
 #pragma once
 
 #include <functional>
@@ -13,10 +12,10 @@
 
 namespace idempotency {
 
-/// A JSON object as text.
+/// Builds the text of a JSON object.
 class JsonObject {
 public:
-    /// @param members as JSON, without the braces
+    /// Appends members that are already JSON text, without the braces, such as "a":1,"b":2.
     JsonObject& add(std::string_view members) {
         text_.append(text_.empty() || members.empty() ? "" : ",").append(members);
         return *this;
@@ -32,36 +31,37 @@ private:
 struct HttpResponse {
     int status = 0;
     std::string headers;        ///< a JSON object
-    std::optional<Datum> body;  ///< text, never copied: it can be large
-    bool is_binary = false;     ///< the body is bytea
+    std::optional<Datum> body;  ///< text; a Datum, so that a large body is never copied
+    bool is_binary = false;     ///< whether the body is bytea instead of text
 };
 
 /// An error of ours (RFC 9457).
 struct Problem {
     int status;
-    std::string_view title;  ///< the phrase of the status
+    std::string_view title;  ///< the reason phrase of the status, such as "Conflict"
     std::string_view code;
     std::string_view detail;
-    std::string_view members = {};  ///< more of them, as JSON without the braces
-    std::string_view headers = {};  ///< besides Content-Type
+    std::string_view members = {};  ///< further members of the problem document, as JSON without the braces
+    std::string_view headers = {};  ///< headers besides Content-Type, in the same form
 };
 
-/// @param correlation_id of the request, or empty
+/// The HTTP response for a problem.
+/// @param correlation_id the request's correlation id, or empty
 [[nodiscard]] HttpResponse response_of(const Problem& problem, std::string_view correlation_id);
 
 /// The headers that the handler of a request set, by their names.
 using Headers = std::map<std::string, std::string, std::less<>>;
 
-/// Reads an argument such as {"Content-Type": "text/html", "Link": ["<a>", "<b>"]}. Leaves out what belongs to one
-/// connection, or to one browser.
-/// @throws pg::ServerError 22023 if it is something else
+/// Reads an argument such as {"Content-Type": "text/html", "Link": ["<a>", "<b>"]}. Leaves out the headers that are
+/// never stored, such as Connection, Date and Set-Cookie.
+/// @throws pg::ServerError 22023 if the argument has another shape
 [[nodiscard]] Headers headers_argument(std::string_view json);
 
 /// Reads headers from an object in jsonb, by the rules of headers_argument().
 [[nodiscard]] Headers headers_in(JsonbContainer* object);
 
-/// The headers that the first response and its replays have in common: those of the handler,
-/// and ours that it did not set.
+/// The headers that the first response and its replays have in common: the handler's headers, and our Content-Type,
+/// ETag, Location and Cache-Control where they apply and the handler has not set them.
 [[nodiscard]] JsonObject headers_of(const Response& response, std::string_view location, const Headers& given = {});
 
 /// The body of a response as jsonb, as it will be stored and sent.
@@ -71,32 +71,35 @@ using Headers = std::map<std::string, std::string, std::less<>>;
 /// The body of a response as jsonb, or nothing if it is not JSON.
 [[nodiscard]] std::optional<Datum> json_or_nothing(std::string_view body);
 
-/// As much of a body as its headers need, as jsonb. That takes little time and memory, whatever the body is.
-/// @return nothing if its outermost level is not JSON
+/// The outermost level of a long JSON body, as jsonb. That is enough to read the members "id" and "version", from which
+/// we make Location and ETag, and it takes little time and memory, whatever the body is.
+/// @return nothing if the outermost level is not valid JSON
 [[nodiscard]] std::optional<Datum> outline_or_nothing(std::string_view body);
 
-/// JSON as text.
+/// Converts a Datum of the type jsonb to one of the type text.
 [[nodiscard]] Datum text_of(Datum body);
 
-/// Whether a retry gets the same response from its JSON alone.
-/// @param ours the headers that are made from the response
+/// Whether a response can be stored as plain JSON, without its headers. That is so if its body is JSON or empty, and a
+/// replay would derive each of the handler's headers anyway.
+/// @param ours the headers that headers_of() derives from the response, as a JSON object
 [[nodiscard]] bool is_plain(const Response& response, std::string_view body, const Headers& given,
                             std::string_view ours);
 
-/// A response that is not plain, in the form that the table has for it: a negative status, and {"headers": {...},
-/// "body": "..."}. A binary body is in the member "base64".
+/// Converts a response for which is_plain() is false to the form in which it is stored: the status is negated, and the
+/// body is {"headers": {...}, "body": "..."}. A binary body is in the member "base64" instead.
 [[nodiscard]] Response whole_response(const Response& response, const std::string& headers,
                                       const std::optional<Datum>& body, bool is_binary);
 
-/// Stored in place of a response that carries a secret.
+/// The placeholder that is stored in place of a response with a one-time secret.
 [[nodiscard]] Response spent_secret(const Response& response);
 
 [[nodiscard]] HttpResponse replay(const Response& stored, std::string_view location, std::string_view correlation_id);
 
-/// A stored response as its first request sent it. Of a one-time secret, it has only our headers.
+/// Rebuilds a stored response as its first request would have sent it, without Idempotent-Replay. If the response had a
+/// one-time secret, the result has no body, and only the headers that we add.
 [[nodiscard]] HttpResponse first_response(const Response& stored, std::string_view location);
 
-/// A string in the outermost object of a body, or an empty one.
+/// The string in the member `name` of a body's outermost object. Empty if the member is missing or is not a string.
 [[nodiscard]] std::string_view string_member(const std::optional<Datum>& body, std::string_view name);
 
 }  // namespace idempotency

@@ -1,5 +1,5 @@
-// The members of an argument that is a JSON object.
-// Called by open and close.
+// Reads and checks the members of an SQL argument that is a JSON object.
+// Called by open.cpp and close.cpp.
 #include "http/json_argument.hpp"
 
 #include <algorithm>
@@ -48,7 +48,7 @@ bool has_kind(const JsonbValue& value, Members::Kind kind) {
     return value.type == jbvBinary && JsonContainerIsObject(value.val.binary.data);
 }
 
-/// By Members::Kind.
+/// How an error message describes each kind of value, indexed by Members::Kind.
 constexpr std::string_view kinds[] = {"a string", "an array of strings", "a number", "true or false", "an object"};
 
 constexpr const char* see_protocol = "docs/protocol.md lists the members.";

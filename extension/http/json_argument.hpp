@@ -1,5 +1,5 @@
-// Reads an argument that is a JSON object of named values, and refuses those that make no sense.
-// Used by open and close.
+// Reads an SQL argument that is a JSON object, and raises an error for a member with an unknown name or a wrong type.
+// Used by open.cpp and close.cpp.
 #pragma once
 
 #include <array>
@@ -15,8 +15,9 @@
 
 namespace idempotency {
 
-/// The members of one argument. A null is the same as a missing member. Texts are valid until the entry point returns.
-/// Each function throws pg::ServerError: 22004 if a value is required, and 22023 if it is of another kind.
+/// The members of an SQL argument that is a JSON object. A JSON null counts as a missing member. The returned strings
+/// are valid until the running SQL function returns.
+/// The functions throw pg::ServerError: 22004 if a required member is missing, and 22023 if a value has a wrong type.
 class Members {
 public:
     enum class Kind { string, strings, number, boolean, object };
@@ -25,15 +26,15 @@ public:
         Kind kind;
     };
 
-    /// What happens to a member that is not known.
+    /// What happens to a member whose name is not in the list of known members.
     enum class Unknown {
-        refused,  ///< so that an option of a newer library is never ignored
-        ignored,  ///< for a claim, which a session of a newer version may have written
+        refused,  ///< raise an error, so that an option of a newer library is never silently ignored
+        ignored,  ///< skip the member, because a newer version of the extension may have added it to a claim
     };
 
-    /// @param argument its name in errors
+    /// @param argument the name of the SQL argument, for error messages
     /// @param object jsonb, or nothing for NULL
-    /// @param known at most 20
+    /// @param known the names and types of the allowed members, at most 20
     Members(const char* argument, std::optional<Datum> object, std::span<const Known> known,
             Unknown unknown = Unknown::refused);
 
@@ -44,11 +45,12 @@ public:
     [[nodiscard]] Uuid required_uuid(std::string_view name) const;
     [[nodiscard]] std::optional<Datum> number(std::string_view name) const;  ///< numeric
     [[nodiscard]] bool boolean(std::string_view name, bool otherwise = false) const;
-    [[nodiscard]] JsonbContainer* object(std::string_view name) const;  ///< or null
+    [[nodiscard]] JsonbContainer* object(std::string_view name) const;  ///< nullptr if the member is missing
 
-    [[nodiscard]] Datum datum() const noexcept { return PointerGetDatum(document_); }  ///< jsonb, of all members
+    [[nodiscard]] Datum datum() const noexcept { return PointerGetDatum(document_); }  ///< the whole object, as jsonb
 
-    /// @param expected such as "a string"
+    /// Raises the error for a member with a wrong value.
+    /// @param expected what the value must be, such as "a string"
     [[noreturn]] void refuse(std::string_view name, std::string_view expected) const;
     [[noreturn]] void fail_missing(std::string_view name) const;
 

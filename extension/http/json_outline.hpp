@@ -1,5 +1,5 @@
-// Looks at a JSON text without parsing it: whether it is too large for jsonb, and its outermost level.
-// Used by ending and http_response.
+// Scans a JSON text without parsing it, to find out whether it is too large for jsonb, or to get its outermost level.
+// Used by end_request.cpp and http_response.cpp.
 #pragma once
 
 #include <algorithm>
@@ -8,10 +8,11 @@
 
 namespace idempotency {
 
-/// The server takes 40 times the size of a text to make jsonb of it. sql/portable/end_request.sql has this number too.
+/// The size of the largest JSON text that we convert to jsonb, because PostgreSQL needs 40 times as much memory for the
+/// conversion. sql/portable/end_request.sql has the same limit.
 inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
 
-/// The place of the quote that ends a string, or the end of the text.
+/// The index of the quote that ends a JSON string, or an index past the end of the text if there is none.
 [[nodiscard]] inline std::size_t end_of_string(std::string_view json, std::size_t opening_quote) {
     std::size_t at = opening_quote + 1;
     while (at < json.size() && json[at] != '"') {
@@ -20,7 +21,7 @@ inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
     return at;
 }
 
-/// The number at the start of a text, without its sign. It stops growing above the ceiling.
+/// The absolute value of the integer at the start of a text. The result is capped at jsonb_ceiling + 1.
 [[nodiscard]] inline std::size_t magnitude_of(std::string_view text) {
     std::size_t number = 0;
     for (const char c : text.substr(text.starts_with('+') || text.starts_with('-') ? 1 : 0)) {
@@ -32,7 +33,8 @@ inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
     return number;
 }
 
-/// Whether a text is above the ceiling, with the zeros that jsonb prints for each exponent of 100 or more.
+/// Whether a JSON text is longer than jsonb_ceiling. jsonb prints a number such as 1e5000 with all its zeros, so each
+/// exponent of 100 or more counts as that many bytes.
 [[nodiscard]] inline bool is_too_large_for_jsonb(std::string_view json) {
     std::size_t size = json.size();
     for (std::size_t at = 0; at < json.size() && size <= jsonb_ceiling; ++at) {
@@ -46,8 +48,8 @@ inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
     return size > jsonb_ceiling;
 }
 
-/// An object with its inner objects and arrays made empty, such as {"id": 7, "lines": []}. An array becomes an empty
-/// one. It checks nothing: what it leaves out may not be JSON.
+/// Empties the objects and arrays inside of a JSON object, which gives, for example, {"id": 7, "lines": []}. If the
+/// whole text is an array, the result is []. Nothing is validated, so the omitted parts may be invalid JSON.
 [[nodiscard]] inline std::string outline_of(std::string_view json) {
     std::string outline;
     std::size_t kept_from = 0;

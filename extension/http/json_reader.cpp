@@ -1,9 +1,10 @@
-// Builds a tree of JsonbValue whose strings point into the input, and prints the text on the way. JsonbValueToJsonb
-// then writes the format, so this file does not know it. The parser of the fingerprint cannot do this, since it rounds
-// numbers and sorts members in another way.
-// Called by http_response.
+// A fast JSON parser that builds a tree of JsonbValue, and in the same pass prints the text that jsonb_out would print.
+// The strings of the tree point into a copy of the input. JsonbValueToJsonb() then encodes the tree, so this file does
+// not depend on the binary format of jsonb. We cannot use the fingerprint's parser here, because that parser rounds
+// numbers and sorts members in another order.
+// Called by end_request.cpp and protocol.cpp.
 //
-// Any allocation here can raise a server error, so no object has a destructor.
+// Any allocation here can raise a PostgreSQL error, which is a longjmp, so no object in this file has a destructor.
 #include "http/json_reader.hpp"
 
 #include <algorithm>
@@ -18,7 +19,8 @@
 namespace idempotency {
 namespace {
 
-constexpr std::size_t size_max = 1 << 20;  // nothing here checks for interrupts
+// Longer input is left to jsonb_in, because this parser never checks whether the query was cancelled.
+constexpr std::size_t size_max = 1 << 20;
 constexpr int depth_max = 64;
 constexpr std::ptrdiff_t number_size_max = 40;
 
@@ -27,7 +29,7 @@ T* allocate(std::size_t count) {
     return static_cast<T*>(palloc(count * sizeof(T)));
 }
 
-/// The items of the containers that are open, the innermost last.
+/// Collects the items of the arrays or objects that are not closed yet. The items of the innermost one come last.
 template <typename T>
 class Stack {
 public:
@@ -50,11 +52,12 @@ private:
     T* items_ = allocate<T>(capacity_);
 };
 
-/// Reads tokens, and prints each one as jsonb_out does. False means that the input is left to jsonb_in.
+/// Reads tokens, and prints each one as jsonb_out does. A function that reads a token returns false if the input has
+/// something else there, or something that we leave to jsonb_in.
 class Scanner {
 public:
-    /// The copy of the input ends with NULs, at which every loop stops. The text gets at most one space for each byte,
-    /// and no escape grows.
+    /// Copies the input and pads the copy with NULs, at which every loop stops. Twice the input's size is enough for
+    /// the output, because printing adds at most one space for each byte, and never makes an escape longer.
     explicit Scanner(std::string_view json)
         : in_(allocate<char>(json.size() + json_bytes::slack)),
           end_(in_ + json.size()),
@@ -64,7 +67,7 @@ public:
         std::memset(end_, 0, json_bytes::slack);
     }
 
-    /// The first byte of the next token.
+    /// Skips white space, and returns the first byte of the next token.
     char peek() noexcept {
         in_ += json_bytes::skip_white_space(in_, end_) - in_;
         return *in_;
@@ -79,7 +82,7 @@ public:
         return true;
     }
 
-    /// A comma or a colon.
+    /// Reads the expected comma or colon, and prints it with a space after it.
     bool separator(char expected) noexcept {
         if (!bracket(expected)) {
             return false;
@@ -97,7 +100,8 @@ public:
         return true;
     }
 
-    /// An exponent stays unread, and so fails as the next token.
+    /// Reads a number without an exponent. An exponent stays unread, so the next token fails and the input is left to
+    /// jsonb_in, as intended.
     bool number(JsonbValue& result) {
         char* const begin = in_;
         const bool is_negative = *in_ == '-';
@@ -134,7 +138,7 @@ public:
             in_ += plain;
             out_ += plain;
         }
-        char* decoded = in_;  // over the input, which is at least as long
+        char* decoded = in_;  // decode in place, since a decoded string is never longer than its input
         while (*in_ != '"') {
             if (static_cast<unsigned char>(*in_) < ' ') {
                 return false;
@@ -151,7 +155,7 @@ public:
         return true;
     }
 
-    /// The end of the text so far.
+    /// The end of the output that has been printed so far.
     [[nodiscard]] char* position() const noexcept { return out_; }
 
     [[nodiscard]] Datum text() const noexcept {
@@ -170,7 +174,7 @@ private:
         return {begin, in_};
     }
 
-    /// Of the number that was just read.
+    /// Converts the number that was just read, from `begin` to the current position, to a Numeric.
     Numeric numeric_of(char* begin, bool is_integer) {
         if (std::int64_t integer = 0; is_integer && std::from_chars(begin, in_, integer).ec == std::errc()) {
             return int64_to_numeric(integer);
@@ -250,7 +254,7 @@ bool is_strictly_ordered(std::span<const Member> members) noexcept {
     return std::ranges::adjacent_find(members, std::not_fn(is_before)) == members.end();
 }
 
-/// Sorts the members of one object, and their texts.
+/// Sorts the members of one object into the order of jsonb, and rearranges their printed text to match.
 void sort(std::span<Member> members) {
     char* const text = members.front().printed.data();
     const std::size_t size = std::to_address(members.back().printed.end()) - text;
@@ -268,7 +272,8 @@ void sort(std::span<Member> members) {
     pfree(before);
 }
 
-/// False means that the input is left to jsonb_in.
+/// A recursive descent parser on top of Scanner. Its private functions return false if the input is invalid or unusual,
+/// and document() then returns nothing, so that the caller falls back to jsonb_in.
 class Reader {
 public:
     explicit Reader(std::string_view json) : scanner_(json) {}
@@ -337,7 +342,7 @@ private:
         if (!is_strictly_ordered(members)) {
             sort(members);
             if (!is_strictly_ordered(members)) {
-                return false;  // a name stands twice
+                return false;  // the object has a duplicate name
             }
         }
         result.type = jbvObject;

@@ -1,5 +1,5 @@
-// Reads usual JSON in one pass, as jsonb and as the text that PostgreSQL prints for that.
-// Used by http_response.
+// A fast path for common JSON texts. One pass yields both the jsonb value and the text that PostgreSQL prints for it.
+// Used by end_request.cpp and protocol.cpp.
 #pragma once
 
 #include <optional>
@@ -14,10 +14,10 @@ struct ReadJson {
     Datum text;   ///< text, the same bytes as from jsonb_out
 };
 
-/// The two functions of the server take about three times as long.
-/// @param json in the encoding of the database
-/// @return nothing if it is invalid or unusual: a scalar, an exponent, a duplicate member, more than 1 MB. Leave that
-///   to jsonb_in.
+/// Does the work of jsonb_in and jsonb_out, in about a third of their time.
+/// @param json a JSON text in the encoding of the database
+/// @return nothing if the text is invalid or unusual: for example, if it is a scalar, has an exponent or a duplicate
+///   member, or is longer than 1 MB. The caller then uses jsonb_in.
 [[nodiscard]] std::optional<ReadJson> read_usual_json(std::string_view json);
 
 }  // namespace idempotency

@@ -1,5 +1,5 @@
 // Calls the functions of sql/own_commits.sql, and stores the response of an attempt.
-// Called by open and close.
+// Called by open.cpp and close.cpp.
 #include "http/own_commits.hpp"
 
 #include <algorithm>
@@ -17,7 +17,7 @@ namespace {
 using protocol::Next;
 using protocol::with_response;
 
-/// By AttemptCheck::Verdict.
+/// The verdicts that idempotency_meet_attempt returns, in the order of AttemptCheck::Verdict.
 constexpr std::string_view verdict_names[] = {"running", "free", "reuse", "response_not_kept", "outcome_unknown"};
 
 std::string text_in(int column) {
@@ -25,7 +25,8 @@ std::string text_in(int column) {
     return pg::call([&] { return TextDatumGetCString(value); });
 }
 
-/// What one transaction would do with a response. idempotency_end_attempt explains the words.
+/// Classifies a response for the argument `kind` of idempotency_end_attempt, by what the mode "one transaction" would
+/// do with it. sql/own_commits.sql explains the four values.
 std::string kind_of(const HandlerResponse& given) {
     if (given.succeeds()) {
         return given.is_redirect || given.is_page() ? "page" : "success";
@@ -89,7 +90,8 @@ private:
         return text_in(1);
     }
 
-    /// From here on the key is as if this transaction had started it.
+    /// Stores the response in the row of the attempt. We first register the key as if this transaction had claimed it,
+    /// so that end_request() can complete it in the usual way.
     [[nodiscard]] Next store(const LockedAttempt& locked) const {
         started_keys::add(principal_id_, key_, locked.row);
         HandlerResponse final_response = given_;
@@ -127,7 +129,7 @@ AttemptCheck check_attempt(const char* schema, const Request& request) {
     static pg::Statement statement("SELECT * FROM %s.idempotency_meet_attempt($1, $2, $3, $4, $5, $6)");
     const pg::Spi spi;
     if (!has_sql_of("1.4")) {
-        return {};  // there are no attempts before the update of the SQL objects
+        return {};  // attempts cannot exist until ALTER EXTENSION has updated the database to 1.4
     }
     statement.execute(schema,
                       {keys_parameter(schema),
@@ -148,7 +150,7 @@ Pace pace_retry(const char* schema, TimestampTz began) {
         "SELECT * FROM %s.idempotency_pace_retry($1, pg_catalog.make_interval(secs => $2), $3)");
     const pg::Spi spi;
     if (!has_sql_of("1.7")) {
-        return {.running_ms = 0};  // until the update of the SQL objects, a retry waits for any attempt
+        return {.running_ms = 0};  // until the database is updated to 1.7, a retry waits for any attempt
     }
     statement.execute(schema,
                       {{TIMESTAMPTZOID, TimestampTzGetDatum(began)},

@@ -1,5 +1,5 @@
-// The keys of handlers that keep their own commits. sql/own_commits.sql has the rules.
-// Used by open and close.
+// Handles the keys of handlers with own commits. sql/own_commits.sql has the rules.
+// Used by open.cpp and close.cpp.
 #pragma once
 
 #include <cstdint>
@@ -10,29 +10,31 @@
 
 namespace idempotency::own_commits {
 
-/// After so long, a retry can take the key over from an attempt that has committed nothing.
+/// idempotency.takeover_after, rounded up to seconds. This long after a claim, a retry can take the key over from an
+/// attempt that has committed nothing.
 [[nodiscard]] int takeover_seconds();
 
-/// The attempt for a request that has its times.
+/// Makes the Attempt for a request, whose called_at and expires_at must be set already.
 [[nodiscard]] Attempt attempt_of(const Request& request, const Uuid& id);
 
-/// What a request learns from a key in progress.
+/// What a request learns about the earlier attempt that holds its key.
 struct AttemptCheck {
     enum class Verdict {
-        running,            ///< or not an attempt with own commits
-        free,               ///< the row is deleted, so claim the key again
-        reuse,              ///< it has ended, and was another request
-        response_not_kept,  ///< it has written, and its response could not be stored
-        outcome_unknown,    ///< it has written, and then failed or gone silent
+        running,            ///< the attempt is still running, or the row is not that of an attempt
+        free,               ///< the attempt committed nothing and its row is now deleted, so claim the key again
+        reuse,              ///< the attempt has written and is over, and its request had another fingerprint
+        response_not_kept,  ///< the attempt has written, and its response could not be stored
+        outcome_unknown,    ///< the attempt has written, and then failed or did not end within takeover_after
     };
 
     Verdict verdict = Verdict::running;
     std::optional<int> first_status = {};
 };
 
+/// Checks the attempt that holds a key in progress, and deletes its row if this request may take the key over.
 [[nodiscard]] AttemptCheck check_attempt(const char* schema, const Request& request);
 
-/// What a retry does about an attempt that is still running.
+/// Whether a retry may wait for an attempt that is still running, and which Retry-After its client gets.
 struct Pace {
     std::optional<std::int64_t> running_ms;  ///< the attempt's age, or nothing if it is too old to wait for
     int retry_after = 1;                     ///< in seconds
@@ -41,8 +43,8 @@ struct Pace {
 /// @param began when the running attempt claimed its key
 [[nodiscard]] Pace pace_retry(const char* schema, TimestampTz began);
 
-/// Stores the response of an attempt, frees its key, or notes that it has ended. The arguments are those of
-/// idempotency_close.
+/// Ends an attempt: stores its response, frees its key, or records that it has ended without a stored response. The
+/// arguments are those of idempotency_close.
 [[nodiscard]] protocol::Next close_attempt(Oid function, const Members& claim, const Members& response,
                                            HandlerResponse given);
 

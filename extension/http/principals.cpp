@@ -1,5 +1,5 @@
-// Looks a principal up as the foreign key of idempotency_keys would, but without a lock on its row, and adds new ones.
-// Called by request and open.
+// Looks a principal up as the foreign key of idempotency_keys would, but without locking its row, and adds principals.
+// Called by request.cpp and open.cpp.
 #include "http/principals.hpp"
 
 #include "key_table.hpp"
@@ -10,11 +10,12 @@
 namespace idempotency {
 namespace {
 
-/// The server has a copy of a foreign key for each partition of the table that it refers to. May raise a server error.
+/// Whether a foreign key is only a copy. If the referenced table is partitioned, PostgreSQL copies the foreign key for
+/// each partition. May raise a server error.
 bool is_for_a_partition(Oid constraint) {
     const HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
     if (!HeapTupleIsValid(row)) {
-        return true;  // the partition has just been detached
+        return true;  // the constraint is gone, so it was the copy for a partition that has just been detached
     }
     const bool has_parent = OidIsValid(reinterpret_cast<Form_pg_constraint>(GETSTRUCT(row))->conparentid);
     ReleaseSysCache(row);
@@ -25,7 +26,7 @@ bool is_for_a_partition(Oid constraint) {
 /// @return a list of ForeignKeyCacheInfo
 List* references_of(const char* schema) {
     Relation keys = table_open(keys_of(schema), AccessShareLock);
-    // A copy: the server can free its own list at each look into the catalogs.
+    // We copy the list, because PostgreSQL can free the original during any later catalog lookup.
     const List* const all = static_cast<List*>(copyObjectImpl(RelationGetFKeyList(keys)));
     const AttrNumber column = get_attnum(RelationGetRelid(keys), "principal_id");
     table_close(keys, NoLock);
@@ -45,7 +46,8 @@ struct OwnersStatement {
     Oid owner = InvalidOid;
 };
 
-/// Locks the table, so that its name stays its own. May raise a server error.
+/// Builds the query that looks for a principal in the table that a foreign key refers to. Locks that table, so that
+/// nobody can rename or replace it before the query runs. May raise a server error.
 OwnersStatement lookup_for(const ForeignKeyCacheInfo& reference) {
     Relation table = table_open(reference.confrelid, AccessShareLock);
     const char* const column = quote_identifier(get_attname(reference.confrelid, reference.confkey[0], false));
@@ -57,7 +59,8 @@ OwnersStatement lookup_for(const ForeignKeyCacheInfo& reference) {
     return lookup;
 }
 
-/// The caller may have no privileges on that table.
+/// Whether the lookup finds the principal. It runs as the table's owner, because the caller may not be allowed to read
+/// the table of principals.
 bool finds(const OwnersStatement& lookup, const Uuid& principal_id) {
     const pg::AsOwner as_owner(lookup.owner, SECURITY_NOFORCE_RLS);
     return pg::execute(lookup.sql, {principal_id}) > 0;
@@ -82,7 +85,9 @@ OwnersStatement insert_into(Oid principals) {
     return insert;
 }
 
-/// @return false if a constraint refuses the row, or the table has a deferred trigger, which would run as the caller
+/// Inserts a principal with the privileges of the table's owner.
+/// @return false if a constraint refuses the row, or if the table has a deferred trigger. PostgreSQL refuses such a
+///   trigger here, because it would fire at COMMIT with the caller's privileges.
 bool add_as_owner(Oid principals, const Uuid& principal_id) {
     try {
         return pg::in_subtransaction([&] {
@@ -112,7 +117,8 @@ bool add_principal(const char* schema, const Uuid& principal_id) {
         add_as_owner(principals, principal_id)) {
         return true;
     }
-    return add_as_caller.execute(schema, {principal_id}, pg::Sees::now) > 0;  // which warns if it cannot
+    // idempotency_add_principal raises a warning if it cannot insert the row.
+    return add_as_caller.execute(schema, {principal_id}, pg::Sees::now) > 0;
 }
 
 bool has_principal(const char* schema, const Uuid& principal_id) {

@@ -1,4 +1,4 @@
-// The result of idempotency_open and idempotency_close, and the claim that goes from one to the other.
+// The result of idempotency_open and idempotency_close, and the claim that the library passes from open to close.
 // docs/protocol.md describes both functions.
 #pragma once
 
@@ -12,7 +12,7 @@
 
 namespace idempotency::protocol {
 
-/// The next step of the library.
+/// What the library has to do next. `name` becomes the column `next` of the result, such as "run" or "send".
 struct Next {
     std::string_view name;
     std::optional<int> status = {};
@@ -23,27 +23,29 @@ struct Next {
 
 [[nodiscard]] Datum row_of(const Next& next);
 
-/// @param name of the next step
+/// Makes a result that carries an HTTP response.
+/// @param name the value of the column `next`, such as "send"
 [[nodiscard]] Next with_response(std::string_view name, const HttpResponse& response);
 
-/// Sets app.principal for this transaction. Policies of row-level security can use it.
+/// Sets app.principal for this transaction, so that policies of row-level security can use it.
 void set_app_principal(const Uuid& principal_id);
 
-/// @param member that needs the functions of version 1.4
-/// @throws pg::ServerError 22023 if the library is newer than the SQL objects of this database
+/// Checks that the database has the SQL functions of version 1.4.
+/// @param member the member of the JSON argument that needs those functions, for the error message
+/// @throws pg::ServerError 22023 if the SQL objects of this database are older
 void require_new_functions(std::string_view member);
 
 /// Reads the claim that idempotency_open has returned.
-/// @param argument its name in errors
+/// @param argument the name of the SQL argument, for error messages
 [[nodiscard]] Members claim_argument(const pg::Arguments& arguments, int index, const char* argument);
 
-/// The request for the key of an HTTP request, or of one of its steps.
-/// @param members with action, fingerprint and perhaps ttl
-/// @param key of the HTTP request
+/// Builds the Request that claim() takes, for an HTTP request or for one of its steps.
+/// @param members a JSON argument with action, fingerprint and optionally ttl
+/// @param key the key of the HTTP request, even for a step
 [[nodiscard]] Request request_of(const Members& members, const Uuid& principal_id, const Uuid& key);
 
-/// @param name of the member, in errors
-/// @return bytea
+/// Decodes a fingerprint from 64 hexadecimal digits to bytea.
+/// @param name the member that the digits come from, for the error message
 [[nodiscard]] Datum fingerprint_of(const Members& members, std::string_view name, std::string_view digits);
 
 }  // namespace idempotency::protocol

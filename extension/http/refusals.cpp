@@ -1,5 +1,5 @@
 // Our problem documents (RFC 9457) about keys, and which outcome of a claim gets which response.
-// Called by request, open and close.
+// Called by request.cpp, open.cpp, close.cpp and own_commits.cpp.
 #include "http/refusals.hpp"
 
 #include <cstring>
@@ -11,8 +11,8 @@
 namespace idempotency {
 namespace {
 
-/// A 400 for the header.
-/// @param members more of them, as JSON without the braces
+/// A 400 that says what is wrong with the header Idempotency-Key.
+/// @param members further members of the problem document, as JSON without the braces
 HttpResponse bad_header(std::string_view code, const std::string& detail, std::string_view members,
                         std::string_view correlation_id) {
     JsonObject error;
@@ -33,8 +33,8 @@ HttpResponse key_from_future(std::string_view correlation_id) {
                       correlation_id);
 }
 
-/// The member hint, if the client has sent a key that only has the wrong format.
-/// The library tells the operator how to accept it.
+/// The member "hint" of the problem document, for a key that would be valid under the key format "text". The hint is
+/// for the client. The library tells the operator how to accept such keys.
 std::string_view hint_for(std::string_view value, KeyFormat format) {
     if (!parse_key(value, KeyFormat::text)) {
         return {};
@@ -44,7 +44,8 @@ std::string_view hint_for(std::string_view value, KeyFormat format) {
                : R"("hint":"Make the key with a generator of UUIDv7. Most generators make version 4 by default.")";
 }
 
-/// @param members more of them, as JSON without the braces
+/// The 409 request_in_progress, with a Retry-After.
+/// @param members further members of the problem document, as JSON without the braces
 HttpResponse in_progress(int retry_after, std::string_view members, std::string_view correlation_id) {
     const std::string header = R"("Retry-After":")" + std::to_string(retry_after) + '"';
     return response_of({409, "Conflict", "request_in_progress",
@@ -121,7 +122,8 @@ std::optional<HttpResponse> response_to(const Claim& claim, std::string_view loc
     return request_in_progress(correlation_id);
 }
 
-// The foreign key can be that of a partition. If the row is on another server, the message has its only trace.
+// The error can name a partition of idempotency_keys, so we compare only the start of the table's name. An error from a
+// worker of Citus has no table_name, so we then search its message.
 bool is_about_principal(const pg::ServerError& error) {
     if (error.sqlstate() != ERRCODE_FOREIGN_KEY_VIOLATION || error.data() == nullptr) {
         return false;

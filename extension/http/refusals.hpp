@@ -1,5 +1,5 @@
-// The response to an HTTP request whose operation does not run: a replay, or a problem with its key.
-// Used by request, open and close.
+// The response to an HTTP request whose handler does not run: a replay or a refusal.
+// Used by request.cpp, open.cpp, close.cpp and own_commits.cpp.
 #pragma once
 
 #include <cstdint>
@@ -12,7 +12,8 @@
 
 namespace idempotency {
 
-/// @param value of the header, empty if there is none
+/// The 400 for a missing or malformed key.
+/// @param value the value of the header Idempotency-Key, or empty if there is none
 [[nodiscard]] HttpResponse invalid_key(std::string_view value, KeyFormat format, std::string_view correlation_id);
 [[nodiscard]] HttpResponse key_reuse(std::string_view correlation_id);
 [[nodiscard]] HttpResponse unknown_principal(std::string_view correlation_id);
@@ -20,14 +21,17 @@ namespace idempotency {
 /// @param retry_after in seconds
 [[nodiscard]] HttpResponse request_in_progress(std::string_view correlation_id, int retry_after = 1);
 
-/// The problem request_in_progress for a library that may wait. It says how old the other attempt is.
+/// The 409 request_in_progress with the member running_ms, the age of the running attempt. It goes with the reply
+/// "wait", after which a library with own commits may wait for that attempt before it sends this response.
 [[nodiscard]] HttpResponse attempt_in_progress(std::int64_t running_ms, std::string_view correlation_id);
 
-// The first request has committed a write of its own, and there is no response to replay.
+// Two refusals for a request whose first attempt has committed a write but left no response to replay. The first is for
+// an attempt that failed or never ended, the second for one that finished with a response that we could not store.
 [[nodiscard]] HttpResponse outcome_unknown(std::optional<int> first_status, std::string_view correlation_id);
 [[nodiscard]] HttpResponse response_not_kept(std::optional<int> first_status, std::string_view correlation_id);
 
-/// @return nothing to run the operation
+/// The replay or the refusal for the outcome of a claim.
+/// @return nothing if the claim has succeeded, so that the handler has to run
 [[nodiscard]] std::optional<HttpResponse> response_to(const Claim& claim, std::string_view location,
                                                       std::string_view correlation_id);
 

@@ -1,5 +1,6 @@
-// Follows the transaction of a handler, and the message that ends it.
-// Called by open and close, and by the server's callbacks.
+// Notices when a handler rolls back its request's transaction, and refuses to commit writes that follow in the same
+// query message. write_after_rollback.hpp says why.
+// Called by open.cpp and close.cpp, and by PostgreSQL's transaction callbacks.
 #include "http/write_after_rollback.hpp"
 
 #include "citus.hpp"
@@ -12,13 +13,14 @@ namespace {
 enum class State { no_handler, in_handler, rolled_back };
 State state = State::no_handler;
 
-/// The server resets MessageContext after each message of its client.
+/// Tells us when a message of the wire protocol has ended, because PostgreSQL resets MessageContext after each one.
 MemoryContextCallback end_of_message{};
 
 void on_end_of_message(void*) {
     end_of_message.func = nullptr;
-    // A transaction that is open now has begun after the rollback. One that has failed as a whole cannot commit, and
-    // has reported its end.
+    // If a transaction block is open now, it began after the handler's ROLLBACK and can commit in a later message, so
+    // we keep watching. The exception is a block that has failed outside of any savepoint: it cannot commit, and we
+    // have already had its XACT_EVENT_ABORT.
     const bool may_commit_later = IsTransactionBlock() && (IsTransactionState() || IsSubTransaction());
     if (state == State::rolled_back && !may_commit_later) {
         state = State::no_handler;
@@ -30,7 +32,7 @@ void on_end_of_transaction() {
         return;
     }
     state = State::rolled_back;
-    if (end_of_message.func == nullptr) {  // else it is registered already
+    if (end_of_message.func == nullptr) {  // otherwise the callback is registered already
         end_of_message.func = on_end_of_message;
         MemoryContextRegisterResetCallback(MessageContext, &end_of_message);
     }
@@ -57,7 +59,9 @@ void on_transaction_event(XactEvent event, void*) {
             break;
         case XACT_EVENT_COMMIT:
         case XACT_EVENT_PREPARE:
-            if (state == State::in_handler) {  // it has completed its key with another function than close
+            // A commit without idempotency_close is fine: another function, such as idempotency_complete, has completed
+            // the key, or the commit would have failed.
+            if (state == State::in_handler) {
                 state = State::no_handler;
             }
             on_end_of_transaction();
@@ -75,7 +79,8 @@ void on_transaction_event(XactEvent event, void*) {
 void watch_transactions() { RegisterXactCallback(on_transaction_event, nullptr); }
 
 void expect_handler(bool runs) noexcept {
-    // A procedure has no transaction block, and a background worker has no messages.
+    // We watch only a client's transaction block, because a procedure has no transaction block, and a background worker
+    // receives no messages.
     state = runs && IsTransactionBlock() && MessageContext != nullptr ? State::in_handler : State::no_handler;
 }
 

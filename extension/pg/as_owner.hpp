@@ -1,5 +1,5 @@
-// The privileges of a table's owner, for the length of a scope.
-// Used by cleanup, mark and principals.
+// Runs the statements of a scope with the privileges of a table's owner.
+// Used by cleanup.cpp, mark.cpp, reports.cpp and principals.cpp.
 #pragma once
 
 #include <exception>
@@ -8,12 +8,13 @@
 
 namespace pg {
 
-/// As for VACUUM, code of the owner, such as a trigger, runs with no other privileges, finds no function of the caller,
-/// and leaves no setting behind. If an exception leaves the scope, the server ends all that with the failed
-/// (sub)transaction.
+/// Switches to the role that owns a table until the end of the scope, in the way that VACUUM does. The owner's code,
+/// such as a trigger, then runs with only the owner's privileges, finds none of the caller's functions on the search
+/// path, and leaves no setting behind. If an exception leaves the scope, PostgreSQL restores the role and the settings
+/// when it aborts the (sub)transaction.
 ///
-/// The owner of the schema can rename it and replace any table in it. So lock the table first, take the owner and the
-/// name from the locked table, and use no other name in this scope.
+/// The owner of the schema can rename the schema and replace any table in it. So lock the table first, take the owner
+/// and the name from the locked table, and use no other name in this scope.
 class AsOwner {
 public:
     /// @param options 0, or SECURITY_NOFORCE_RLS
@@ -43,7 +44,7 @@ private:
     int context_ = 0;
 };
 
-/// The name of an open table, with the present name of its schema, and quoted. May raise a server error.
+/// The quoted name of an open table, qualified with the current name of its schema. May raise a server error.
 inline const char* name_of(Relation table) {
     return quote_qualified_identifier(get_namespace_name(RelationGetNamespace(table)), RelationGetRelationName(table));
 }

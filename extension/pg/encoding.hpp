@@ -1,5 +1,5 @@
-// Between UTF-8, which HTTP bodies and hashes use, and the encoding of the database.
-// Used by fingerprint, protocol, open and close.
+// Converts between the encoding of the database and UTF-8, which HTTP bodies and hashes use.
+// Used by fingerprint.cpp, protocol.cpp, open.cpp and close.cpp.
 #pragma once
 
 #include <optional>
@@ -9,7 +9,8 @@
 
 namespace pg {
 
-/// Text of the database as UTF-8. Valid as long as `text`, and until the entry point returns.
+/// Converts text from the encoding of the database to UTF-8. The result is valid only until `text` is freed or the
+/// running SQL function returns, whichever comes first.
 [[nodiscard]] inline std::string_view utf8_of(std::string_view text) {
     const char* const utf8 =
         make([&] { return pg_server_to_any(text.data(), static_cast<int>(text.size()), PG_UTF8); });
@@ -23,6 +24,7 @@ namespace pg {
     return utf8.data() == bytes_of(text).data() ? text : text_datum(utf8);
 }
 
+/// Converts UTF-8 to the encoding of the database.
 /// @param bytes bytea
 /// @return text, or nothing if the bytes are not UTF-8, have a NUL, or have a character that the database lacks
 [[nodiscard]] inline std::optional<Datum> from_utf8(Datum bytes) {
@@ -35,7 +37,8 @@ namespace pg {
         if (ERRCODE_TO_CATEGORY(error.sqlstate()) != ERRCODE_DATA_EXCEPTION) {
             throw;
         }
-        return std::nullopt;  // the conversion only computes, so its error leaves nothing behind
+        // The conversion has no side effects and holds no resources, so we can ignore its error without a rollback.
+        return std::nullopt;
     }
 }
 

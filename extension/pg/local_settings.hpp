@@ -1,5 +1,5 @@
-// Settings of the server that hold for a scope, as those of a function with a SET clause do.
-// Used by begin, mark and cleanup.
+// Changes settings of PostgreSQL for the length of a scope, as the SET clause of a function does.
+// Used by begin.cpp, key_table.cpp, mark.cpp and cleanup.cpp.
 #pragma once
 
 #include <exception>
@@ -8,8 +8,8 @@
 
 namespace pg {
 
-/// Puts the settings back at the end of the scope. If an exception leaves it, the server does that at the end of the
-/// failed (sub)transaction.
+/// At the end of the scope, restores the settings that set() has changed. If an exception leaves the scope, PostgreSQL
+/// restores them when it aborts the (sub)transaction.
 class LocalSettings {
 public:
     LocalSettings() noexcept : exceptions_(std::uncaught_exceptions()), level_(NewGUCNestLevel()) {}

@@ -1,14 +1,15 @@
-// A subtransaction around some work, so that the transaction can go on after an error in it.
-// Used by open and close.
+// Runs some work in a subtransaction, so that the transaction can go on if the work fails.
+// Used by open.cpp, close.cpp and principals.cpp.
 #pragma once
 
 #include "pg/boundary.hpp"
 
 namespace pg {
 
-/// Runs `work` as PL/pgSQL runs a block with EXCEPTION. If it throws, all that it did is rolled back,
-/// and the exception goes on.
-/// @param work must end its connections to SPI, and put its result into the entry memory
+/// Runs `work` as PL/pgSQL runs a block with EXCEPTION. If `work` throws, everything that it did is rolled back, and
+/// the exception is thrown again.
+/// @param work must close its connections to SPI, and allocate its result in pg::entry_memory(), which outlives the
+///   subtransaction
 template <typename Work>
 auto in_subtransaction(Work work) {
     const MemoryContext memory = CurrentMemoryContext;
