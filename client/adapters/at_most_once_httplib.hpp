@@ -17,10 +17,12 @@
 
 namespace idempotency {
 
-/// Makes a plain handler for httplib::Server, so the order of your routes and the limits of your server stay.
+/// Wraps a handler. The result is an ordinary handler that you register with httplib::Server yourself, so the order of
+/// your routes and the limits of your server do not change.
 ///
-/// Only the headers that your handler adds or changes are stored, because the hooks of the server also run for a retry.
-/// A response with a content provider is sent, but its retries learn only the status.
+/// Only the headers that your handler adds or changes are stored, because httplib's pre-routing and post-routing
+/// handlers run for a retry too, and add their headers again. A response with a content provider is sent, but its
+/// retries learn only the status.
 ///
 /// @param once must outlive the server
 /// @param operation has the rules of the route, as for AtMostOnce::handle

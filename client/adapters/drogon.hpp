@@ -37,9 +37,12 @@ using DrogonSender = std::function<std::variant<Actor, Problem>(const drogon::Ht
 
 struct DrogonOptions {
     /// Changes the operation of a request, for example its ttl or atomic. Set keyed to false to leave the request
-    /// alone. The operation starts with the method and the route's pattern as its action, an optional key, and queries
-    /// and binary responses allowed. A redirect is always a success. If you set in_steps or a statement, the request
-    /// gets a 500.
+    /// alone.
+    ///
+    /// The function gets an operation with these defaults: the action is the method and the route's pattern, the key is
+    /// optional, and query strings and binary responses are allowed. A redirect is always a success.
+    /// Operation::in_steps and Operation::statement do not work with Drogon, so the request gets a 500 if you set
+    /// either.
     std::function<void(const drogon::HttpRequestPtr&, Operation&)> describe = {};
     /// Returns the PostgreSQL client that the handlers use. It must not be one of Drogon's fast clients.
     std::function<drogon::orm::DbClientPtr()> client = [] { return drogon::app().getDbClient(); };
@@ -54,8 +57,9 @@ struct DrogonOptions {
 #if IDEMPOTENCY_DROGON_HAS_MIDDLEWARES
 /// Name this middleware last among a route's filters and middlewares, so that the ones before it run only once for a
 /// keyed request. You still have to call protect().
-/// Without this middleware, the others run again for each attempt, so one that changes the request or writes a row does
-/// so twice. A refusal in the second run passes the earlier middlewares twice.
+/// Without this middleware, the request passes through the route's filters and middlewares again for each attempt, so
+/// one that changes the request or writes a row does so twice. If one of them rejects the request on that second pass,
+/// the middlewares before it process the rejection twice, once for each pass.
 ///
 ///     app().registerHandler("/orders", &create_order, {Post, "RateLimit", "idempotency::DrogonMiddleware"});
 class DrogonMiddleware final : public drogon::HttpMiddleware<DrogonMiddleware, false> {
@@ -87,25 +91,26 @@ inline void protect(DrogonSender sender, DrogonOptions options = {});
 /// - SET LOCAL or set_config(..., true) outside of your transactions lasts for the request, and costs two more round
 ///   trips. Inside a transaction it costs three. Deferred triggers do not run with a role that you set.
 /// - The response waits for your open statements and transactions. Work that begins after you have responded waits for
-///   the commit and then uses the pool, or fails if the response was an error. A later call of db() can belong to the
-///   next attempt.
+///   the commit and then uses the pool, or fails if the response was an error. If you call db() after you have
+///   responded, the handler may be running again, and you would get the client of that new attempt.
 ///
 /// **With own commits:**
 /// - The handler can go on after a failed statement, and has no deadline. If a statement has failed and the key has no
 ///   mark, the response is not stored, so the retry runs.
 /// - Before the mark, a statement costs five round trips if it only reads, and seven if it writes. After the mark, each
 ///   one costs what it does without a key.
-/// - The service opens one more connection when it first has to mark a key apart from a transaction: for mark_effect(),
-///   a statement such as CALL, or a transaction that is read-only, has another role, or is stricter than READ
-///   COMMITTED.
+/// - The service opens one more connection when it first has to mark a key outside of the handler's transaction. That
+///   happens for mark_effect(), for a statement such as CALL, and for a transaction that is read-only, has another
+///   role, or is stricter than READ COMMITTED.
 /// - The response waits for statements and transactions that began before the mark. After two seconds, we mark the key
 ///   and send the response.
 /// - A stream or a file is sent as usual, and retries get response_not_kept.
 /// - app().quit() does not wait for a key that could not be closed while the database was gone. That key stays in
 ///   progress, as after a crash.
 ///
-/// Drogon lends a free connection to waiting transactions before waiting statements. So while one of our transactions
-/// is waiting, our further transactions queue among your statements, which costs each of them one more round trip.
+/// Drogon's pool serves all waiting transactions before any waiting statement, so keyed requests could starve your
+/// other requests. To prevent that, while one of our transactions waits for a connection, each further one first waits
+/// in the queue of statements, which costs it one more round trip.
 ///
 /// execSqlSync and futures work on the returned client, and the driver itself never blocks an event loop.
 /// @return `client` itself if the request has no key, or if `client` is not the one that DrogonOptions::client returns
@@ -136,6 +141,6 @@ inline void mark_one_time_secret(const drogon::HttpRequestPtr& request);
 
 }  // namespace idempotency
 
-#include "detail/drogon/protect.hpp"  // the definitions
+#include "detail/drogon/protect.hpp"  // defines the functions that are declared above
 
-#endif  // the version of Drogon
+#endif  // IDEMPOTENCY_DROGON_VERSION >= 10900

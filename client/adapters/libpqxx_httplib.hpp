@@ -22,11 +22,13 @@
 
 namespace idempotency::libpqxx {
 
-/// Makes plain handlers for httplib::Server, so the order of your routes and the limits of your server stay.
+/// Wraps handlers. Each result is an ordinary handler that you register with httplib::Server yourself, so the order of
+/// your routes and the limits of your server do not change.
 ///
-/// Your handler gets the response as the server and its hooks have prepared it, with their headers and user_data. A new
-/// attempt starts from that state again. Only the headers that the handler adds or changes are stored, since your hooks
-/// also run for a retry. So a retry gets a header of a hook even if the handler had removed it.
+/// Your handler gets the response as httplib and your pre-routing handler have prepared it, with their headers and
+/// user_data. A new attempt starts from that state again. Only the headers that your handler adds or changes are
+/// stored, because the pre-routing handler runs for a retry too. So if your handler removes one of the prepared
+/// headers, a replay still has that header.
 class HttplibRoutes {
 public:
     /// Says who has sent a request, or refuses it. An exception goes to the server.
@@ -37,8 +39,9 @@ public:
         : database_(&database), authenticate_(std::move(authenticate)) {}
 
     /// Returns the handler to register with the server. In a keyed request that runs in one transaction, your handler
-    /// cannot stream its response. Its exception goes to the server after the rollback, unless the exception is a
-    /// temporary database error or the operation is in steps.
+    /// cannot stream its response. If your handler throws, httplib gets the exception after the rollback. There are two
+    /// special cases: a temporary database error becomes a 503, and any other exception in an operation with steps
+    /// becomes a 500.
     /// @param operation as for Database::handle. Its body_limit applies to an upload only if the operation requires a
     /// key, so limit uploads with set_payload_max_length.
     [[nodiscard]] httplib::Server::Handler protect(Operation operation, httplib::Server::Handler handler) const {
@@ -101,7 +104,7 @@ private:
         try {
             Database::context().mark_streamed_response();
         } catch (...) {
-            attempts.discard();  // or httplib would send the stream with the error response
+            attempts.discard();  // otherwise httplib would send the stream with the error response
             throw;
         }
     }

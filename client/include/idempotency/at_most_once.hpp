@@ -129,24 +129,27 @@ public:
     /// instead.
     using RunStatement = std::function<std::string(const std::string& sql, const std::string& parameter)>;
 
-    /// Returns the response that a handler's exception stands for, and throws if it stands for none. It is called only
-    /// for a request with a key, so return what your server sends for that exception without a key.
+    /// Returns the response to send for an exception of a handler, or throws if the exception is a real failure.
+    /// AtMostOnce calls this function only for a request with a key. Without a key, the exception reaches your HTTP
+    /// server, so return the same response that your HTTP server makes of it.
     using ResponseOfException = std::function<http::Response(const std::exception_ptr& exception)>;
 
-    /// Keeps the keys in the database of `connections`, which is usually a Pool. It connects only when a request has a
-    /// key. Link idempotency::idempotency.
+    /// Makes an AtMostOnce that stores its keys through `connections`, which is usually a Pool. It connects only when a
+    /// request has a key. Link idempotency::idempotency.
     /// @param connections must outlive this object
     /// @throws ProgramError if the option key_format or header is not valid
     explicit AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options = {});
-    /// Keeps the keys in the database of `connections`, and turns a handler's exception into a response.
+    /// Makes an AtMostOnce that stores its keys through `connections`, and that calls `response_of` to turn a handler's
+    /// exception into a response.
     AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options, ResponseOfException response_of);
 
-    /// Keeps the keys in the database that `run_statement` reaches. This needs no libpq, so you can link
-    /// idempotency::protocol.
-    /// @param run_statement is copied, and what it refers to must outlive this object
+    /// Makes an AtMostOnce that stores its keys by calling `run_statement`, so on your own connections. This
+    /// constructor needs no libpq, so you can link idempotency::protocol.
+    /// @param run_statement is copied. Anything that it captures by reference must outlive this object.
     /// @throws ProgramError if the function is empty, or the option key_format or header is not valid
     explicit AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options = {});
-    /// Keeps the keys where `run_statement` reaches, and turns a handler's exception into a response.
+    /// Makes an AtMostOnce that stores its keys by calling `run_statement`, and that calls `response_of` to turn a
+    /// handler's exception into a response.
     AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options, ResponseOfException response_of);
 
     /// If the database was gone at the end of a request, a thread is still trying to store that response. The
@@ -159,8 +162,8 @@ public:
     /// Responds to one request, and blocks until the response is stored.
     ///
     /// @param operation has the rules of the route, and needs only its `action`.
-    /// - By default a key is optional, and does nothing with GET, HEAD, OPTIONS and TRACE. With `keyed`, a key counts
-    ///   with every method, and is required unless you clear `key_required`.
+    /// - By default a key is optional, and is ignored with GET, HEAD, OPTIONS and TRACE. With `keyed`, a key is
+    ///   honoured with every method, and is required unless you clear `key_required`.
     /// - `body_limit` applies only to a request with a key. `location`, `ttl`, `ignored_fields`, `temporary_statuses`
     ///   and `replay_cookies` apply as operation.hpp says.
     /// - `allows_query`, `binary` and `redirects` are always on, because a key must not forbid what a handler does.
@@ -196,7 +199,8 @@ private:
 /// its on_commit() run before handle() returns, if the status is below 400.
 class IDEMPOTENCY_EXPORT AtMostOnce::Context : public BasicContext {
 public:
-    /// Whether the request has a key that counts. If not, its response is not stored.
+    /// Whether a key protects this request. It is false if the request has no key, the operation ignores the key, or
+    /// the sender is anonymous. The response is then not stored.
     [[nodiscard]] bool is_keyed() const noexcept { return is_keyed_; }
 
     /// Says that your server will get the body later, as a stream or a file. The body cannot be stored then, so a retry

@@ -1,4 +1,4 @@
-// The loop of the protocol for a database driver that waits in its thread, such as libpq or libpqxx.
+// Runs a protocol::Exchange to its end on a blocking database driver, such as libpq or libpqxx.
 #pragma once
 
 #include <variant>
@@ -16,7 +16,7 @@ public:
 
     /// Borrows a connection, and opens a transaction.
     virtual void begin() = 0;
-    /// Rolls back any open transaction, and returns the connection. It can be called at any time.
+    /// Rolls back any open transaction, and gives the connection back to its pool. It can be called at any time.
     virtual void end() noexcept = 0;
     virtual void command(Command command) = 0;
     [[nodiscard]] virtual Values query(Query query) = 0;

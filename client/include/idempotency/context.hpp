@@ -88,7 +88,8 @@ private:
     const std::string& correlation_id_;
     const std::optional<std::string>& key_;
     int attempt_;
-    Uuid request_id_;  ///< takes the place of a missing key
+    /// A random id, from which key() derives its keys if the request has no Idempotency-Key.
+    Uuid request_id_;
     bool one_time_secret_ = false;
     std::vector<std::function<void()>> calls_;
 };

@@ -17,8 +17,8 @@ namespace idempotency {
 /// An operation of your API.
 struct Operation {
     std::string action;  ///< the name of the operation, which is stored with the key, e.g. "orders.create"
-    /// Whether the operation acts on the header Idempotency-Key. With libpqxx and AtMostOnce, false means that the key
-    /// is optional.
+    /// Whether the operation honours the header Idempotency-Key. With Stage, false means that the header is ignored.
+    /// With libpqxx and AtMostOnce, false still honours a key on a method that writes, but never requires one.
     bool keyed = false;
     bool key_required = true;  ///< whether a keyed operation refuses a request without the header
     std::size_t body_limit = std::size_t{1024} * 1024;  ///< bytes; a larger body gets a 413

@@ -160,7 +160,9 @@ public:
     /// connection, and 08006 if the connection was lost. The handler never runs again.
     [[nodiscard]] Next failed(const std::exception_ptr& exception);
 
-    /// Call it after Respond. It runs the context's hooks if no retry can run them again.
+    /// Call it after Respond. It runs the context's hooks if the handler has responded with a status below 400. It
+    /// drops the hooks if the attempt has lost its key, or if the key has no mark and could not be closed, because a
+    /// retry may then run the handler and its hooks again.
     void finish(BasicContext& context);
 
     /// Calls finish() if the handler has run. After a replay, there is no context.
@@ -179,7 +181,7 @@ public:
     /// that response. A graceful shutdown should wait until then.
     [[nodiscard]] Next resume();
 
-    /// The context for the handler.
+    /// Makes the context that the driver passes to the handler, and afterwards to handled() and finish().
     [[nodiscard]] BasicContext context() const;
 
 private:

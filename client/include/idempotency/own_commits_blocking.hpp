@@ -1,4 +1,4 @@
-// The loop of own commits for a database driver that waits in its thread, such as libpqxx.
+// Runs an own_commits::Exchange to its end on a blocking database driver, such as libpqxx.
 #pragma once
 
 #include <functional>
@@ -29,8 +29,9 @@ using RunHandler = std::function<Next(const Handle&)>;
 /// The destructor waits until each of those keys is closed, or has been tried for a minute.
 class IDEMPOTENCY_EXPORT Background {
 public:
-    /// Starts a thread that closes the key if the exchange is unsettled, and does nothing otherwise. Such threads are
-    /// few, because a request is unsettled only if it has lost the database after its claim.
+    /// Starts a thread that closes the key if the exchange could not close it (see Exchange::is_unsettled), and does
+    /// nothing otherwise. Such threads are few, because only a request that lost the database after its claim needs
+    /// one.
     /// @param run_query is called from another thread
     void settle(Exchange exchange, const RunQuery& run_query);
 

@@ -65,7 +65,7 @@ struct Seen {
     /// The SQLSTATEs of the handler's failed statements, even if the handler caught the errors.
     std::vector<std::string> sqlstates = {};
     std::string failure = {};       ///< the SQLSTATE after which the transaction cannot go on
-    bool is_rolled_back = false;    ///< after that failure, the driver has ended the whole transaction
+    bool is_rolled_back = false;    ///< the driver has rolled back the whole transaction because of `failure`
     bool may_be_temporary = false;  ///< an error response must not be stored, because its cause is not known
     bool has_inner_commit = false;  ///< the handler has committed a transaction of its own inside of ours
 };
@@ -117,7 +117,8 @@ public:
         }
     }
 
-    /// Call it after Wait. `wake` is called once, from any thread, when the earlier requests with this key have ended.
+    /// Call it when the exchange has returned the instruction Wait. `wake` is called once, from any thread, when the
+    /// earlier requests with this key have ended.
     void on_turn(std::function<void()> wake);
 
     /// Returns the exchange for a step of this handler. Drive the new exchange like this one, then call its result().
@@ -132,7 +133,8 @@ public:
     /// A context for the next run of the handler.
     [[nodiscard]] BasicContext context() const;
     [[nodiscard]] const Actor& actor() const noexcept;
-    /// After start(): false if the request has no key that counts.
+    /// Whether a key protects this request, which is known after start(). It is false if the request has no key, the
+    /// operation ignores the key, or the sender is anonymous.
     [[nodiscard]] bool is_keyed() const noexcept;
     /// The time after which no statement should run, and no new attempt begins.
     [[nodiscard]] Clock::time_point deadline() const noexcept;

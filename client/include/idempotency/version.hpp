@@ -5,10 +5,10 @@
 
 #include "idempotency/core/export.hpp"
 
-#define IDEMPOTENCY_VERSION_MAJOR 1  ///< for the preprocessor
-#define IDEMPOTENCY_VERSION_MINOR 7  ///< for the preprocessor
-#define IDEMPOTENCY_VERSION_PATCH 0  ///< for the preprocessor
-#define IDEMPOTENCY_VERSION "1.7.0"  ///< the three numbers as text
+#define IDEMPOTENCY_VERSION_MAJOR 1
+#define IDEMPOTENCY_VERSION_MINOR 7
+#define IDEMPOTENCY_VERSION_PATCH 0
+#define IDEMPOTENCY_VERSION "1.7.0"
 
 namespace idempotency {
 

@@ -38,7 +38,9 @@ class Checks {
 public:
     explicit Checks(std::shared_ptr<KnownChecks> known) : known_(std::move(known)), statements_(known_->get()) {}
 
-    /// Finds the statements unless they are known. Call it first, under the role of the service.
+    /// Asks the database for the SQL that checks deferred constraints, unless an earlier request has cached it. Call
+    /// this function before any other, while the connection still has the service's role and not one that the handler
+    /// set.
     void find_once(PGconn* connection) {
         if (!statements_) {
             find(connection);

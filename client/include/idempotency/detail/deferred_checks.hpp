@@ -16,25 +16,28 @@ struct DeferredChecks {
     /// An SQL expression that says whether the database may have a deferrable constraint. Its value holds for one
     /// transaction.
     std::string are_needed;
-    /// The statement that runs the pending checks, and leaves each constraint in its initial mode. Every role can run
-    /// it.
+    /// The statement that checks the deferred constraints now, and then leaves each constraint in its initial mode
+    /// (deferred or immediate). Every role can run this statement.
     std::string due = {};
-    /// Replaces `due` after SET CONSTRAINTS, which also changes the constraints of tables that were not written.
+    /// The statement to use instead of `due` once the handler has run SET CONSTRAINTS. It covers every deferrable
+    /// constraint, because SET CONSTRAINTS also changes the mode of constraints on tables that were not written.
     std::string every = {};
 
     /// False if the database has no pg_idempotency, or a version before 1.4. Then only are_needed is set.
     [[nodiscard]] bool are_installed() const noexcept { return !due.empty(); }
 };
 
-/// Asks the database for the statements. Keep them for later requests.
+/// Asks the database for the SQL that checks deferred constraints. Keep the result for later requests.
 /// @param first_row runs a query under the role of the service
 [[nodiscard]] IDEMPOTENCY_EXPORT DeferredChecks
 find_deferred_checks(const std::function<protocol::Values(const std::string&)>& first_row);
 
-/// Whether this error of a check can mean that the statements are outdated, so that you have to find them again.
+/// Whether this SQLSTATE, raised by a statement of DeferredChecks, can mean that a function, schema or privilege is
+/// gone. In that case, call find_deferred_checks() again.
 [[nodiscard]] IDEMPOTENCY_EXPORT bool outdates_deferred_checks(std::string_view sqlstate) noexcept;
 
-/// The error message for checks that are needed, but not installed. It names the command that installs them.
+/// The error message for a database that has deferrable constraints, but lacks our functions to check them. It names
+/// the command that installs the functions.
 [[nodiscard]] IDEMPOTENCY_EXPORT const char* deferred_checks_are_missing();
 
 }  // namespace idempotency::detail

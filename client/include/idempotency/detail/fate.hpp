@@ -25,9 +25,9 @@ public:
 
     [[nodiscard]] bool keeps(std::size_t hook) const;
 
-    /// Follows the savepoints. A result does not name its savepoint, so RELEASE and ROLLBACK TO end the innermost one,
-    /// as they do for a pqxx::subtransaction.
-    /// @param tag the command tag of a result
+    /// Tracks the handler's savepoints, to learn which hooks a ROLLBACK TO has cancelled. A command tag does not name
+    /// its savepoint, so we assume that RELEASE and ROLLBACK TO end the innermost one, as with a pqxx::subtransaction.
+    /// @param tag the command tag of a statement that the handler has run
     void see(std::string_view tag);
 
 private:

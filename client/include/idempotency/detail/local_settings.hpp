@@ -24,8 +24,9 @@ private:
     std::string columns_;
 };
 
-/// PostgreSQL does not tell SET from SET LOCAL before the real commit, so the commit of a Work undoes both.
-/// This class notices a handler that relied on a plain SET: it writes after that commit, and then resets the setting.
+/// Notices a handler that relies on a plain SET to outlast its Work. Before the real commit, we cannot see whether a
+/// value came from SET or from SET LOCAL, so Work::commit undoes both. The sign of such a handler is this sequence:
+/// SET, Work::commit, a write, RESET. That write has run without the setting that the handler expected.
 class PlainSetCheck {
 public:
     void see_undo(std::string_view name) noexcept {
@@ -36,7 +37,8 @@ public:
     void see_set() noexcept { ++sets_; }
     void see_write() noexcept { has_write_ |= can_change_rows_; }
 
-    /// Call it at a RESET: whether that RESET must be meant for a setting that we had already undone before a write.
+    /// Call it when the handler runs RESET. True means that Work::commit has already undone every SET, and that the
+    /// handler has written since, although it still expected its setting to apply.
     [[nodiscard]] bool was_undone_too_early() const noexcept { return has_write_ && sets_ == undone_; }
 
 private:

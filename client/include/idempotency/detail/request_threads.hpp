@@ -1,4 +1,4 @@
-// Lets a plugin find the request that runs in its thread.
+// Lets code in a shared library, such as one loaded with dlopen, find the request that runs in its thread.
 // Used by the driver for libpqxx. It is not part of the interface.
 #pragma once
 
@@ -12,14 +12,16 @@ namespace idempotency::libpqxx::detail {
 
 struct Scope;
 
-/// The threads that are running a request of one Database. A shared library can have its own copy of the variable
-/// current_scope, for example after dlopen, so it looks here for the copy that the request uses.
+/// Maps each thread that runs a request of one Database to its current_scope, the thread_local variable that points to
+/// the request. A shared library can have a separate copy of that variable, for example after dlopen. Its copy is null,
+/// so the shared library finds the request through this map.
 class IDEMPOTENCY_EXPORT RequestThreads {
 public:
-    /// Adds this thread until the end of a block.
+    /// Registers the calling thread in a RequestThreads for as long as the Entry lives.
     class Entry {
     public:
-        /// @param variable the caller's copy of current_scope
+        /// @param variable the thread_local current_scope as the caller sees it. A shared library may have another
+        /// copy.
         Entry(RequestThreads& threads, Scope*& variable);
         Entry(const Entry&) = delete;
         Entry& operator=(const Entry&) = delete;
@@ -27,7 +29,7 @@ public:
 
     private:
         RequestThreads& threads_;
-        /// For a nested request, the variable of the outer request, which the destructor restores.
+        /// For a nested request, the current_scope that the outer request had registered. The destructor restores it.
         Scope* const* outer_ = nullptr;
     };
 

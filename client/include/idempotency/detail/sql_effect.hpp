@@ -10,16 +10,18 @@
 namespace idempotency::on_drogon {
 
 enum class Effect {
-    none,     ///< the statement only sets or shows something
-    visible,  ///< any transaction can run the statement, and knows afterwards whether it has written
+    none,  ///< the statement only sets or shows something
+    /// The statement can run inside of a transaction, and PostgreSQL can tell afterwards whether it has written.
+    visible,
     unknown,
 };
 
 [[nodiscard]] IDEMPOTENCY_EXPORT Effect effect_of(const std::string& sql);
 
-/// Whether the SQL may call this function: its whole name stands before a parenthesis or a comment. Strings are
-/// searched too, because DO runs them.
-/// @param sql, function in lower case
+/// Whether `sql` may call the SQL function named `function`. It may if the whole name is followed by a parenthesis, or
+/// by a comment, which could hide the parenthesis. String literals are searched too, because DO runs them as code.
+/// @param sql must be in lower case
+/// @param function must be in lower case
 [[nodiscard]] IDEMPOTENCY_EXPORT bool calls(std::string_view sql, std::string_view function);
 
 [[nodiscard]] IDEMPOTENCY_EXPORT std::string lower_case_of(std::string text);
