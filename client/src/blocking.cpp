@@ -1,4 +1,4 @@
-// The loop between an exchange and a driver that waits in its thread.
+// Runs an exchange on a blocking driver: carries out each instruction, and reports the result back to the exchange.
 #include "idempotency/blocking.hpp"
 
 #include <future>

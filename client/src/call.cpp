@@ -1,4 +1,5 @@
-// The beginning and the end of a call, which are the same for each kind of exchange.
+// The work that both modes (one transaction and own commits) do for each request: find its key, finish its response,
+// run its hooks, and report to the log.
 #include "call.hpp"
 
 #include <algorithm>
@@ -30,7 +31,8 @@ std::optional<http::Response> Call::admit(const std::variant<Actor, Problem>& se
     if (const auto* const known = std::get_if<Actor>(&sender)) {
         actor = *known;
     }
-    // An application that makes the principal itself gets this one for each visitor.
+    // An application that calls Uuid::of("user", id) itself gets this principal for every visitor, because a visitor's
+    // id is empty. Visitors must not share keys, so we treat them as anonymous.
     static const Uuid principal_of_empty_id = Uuid::of("user", "");
     if (actor.principal_id == principal_of_empty_id) {
         actor.principal_id.reset();
@@ -60,8 +62,8 @@ std::optional<Problem> Call::find_key() {
     const std::optional<std::string> header = key_of(http, service->header);
     const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
     if (!wants_key) {
-        // A driver that leaves requests without a key alone makes operations keyed by default. With such a driver, an
-        // operation that is not keyed is deliberate, so we do not warn.
+        // Warn only if the driver has transaction_without_key, as Stage does. The other drivers make operations keyed
+        // by default, so there the application has switched the key off on purpose.
         if (header && service->options.transaction_without_key && !is_safe(http.method)) {
             warn(
                 "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, "

@@ -1,5 +1,5 @@
-// One call of an operation: who has sent it, whether its key counts, and how it reports to the log.
-// Used by the exchanges.
+// Call holds the facts about one HTTP request: its sender, its key, and the ids for the log.
+// protocol::Exchange and own_commits::Exchange both use it.
 #pragma once
 
 #include <exception>
@@ -36,8 +36,8 @@ struct Call {
     Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
          std::shared_ptr<const http::Request> request);
 
-    /// Finds out whether the request has a key that counts.
-    /// @return the response, if the request is refused
+    /// Checks the request, and sets `actor`. If the request is to be protected by a key, also sets `key` and `facts`.
+    /// @return the refusal to send, or nothing if the request may go on
     [[nodiscard]] std::optional<http::Response> admit(const std::variant<Actor, Problem>& sender);
 
     /// Adds the fingerprints that were held back to `facts`, if idempotency_open has refused the key without them.
@@ -46,7 +46,8 @@ struct Call {
 
     [[nodiscard]] BasicContext context(int attempt) const;
 
-    /// Adds the headers that each response has, and removes a body that it cannot have.
+    /// Prepares a response for sending: adds Correlation-Id, adds WWW-Authenticate to a 401, and removes the body of a
+    /// 204, 205 or 304.
     void complete(http::Response& response) const;
 
     /// Calls the hooks of a context from this index on, and logs their exceptions.
@@ -58,14 +59,16 @@ struct Call {
     /// Reports a response of idempotency_open or idempotency_close: a replay, or a problem with the key.
     void report_refusal(const http::Response& response, Clock::duration claim_duration) const;
     void warn(std::string_view text) const;
-    /// Reports that a person has to settle the key of this claim, with a line for the log that leads to the key.
+    /// Reports that the request has an unknown outcome. The log line names the claim's principal and key, so that an
+    /// operator can release or resolve the key.
     void report_unknown_outcome(int status, const std::string& claim) const;
     /// Warns if a stored response sets a cookie that retries do not get, such as a session or a guest's basket.
     void warn_of_lost_cookie(const http::Response& response) const;
-    /// An exception as the options allow it in the log.
+    /// Returns the text to log for an exception. The exception's message can quote the request, so most messages are
+    /// included only with Options::log_messages.
     [[nodiscard]] std::string describe(const std::exception_ptr& exception) const;
-    /// The same for an exception from our own statement before the handler, where a missing privilege is a missing
-    /// grant.
+    /// Works like describe(), for an error of our own statements before the handler runs. There, insufficient_privilege
+    /// means that the service's role may not use our functions, so the text includes the GRANT that fixes it.
     [[nodiscard]] std::string describe_failed_open(const std::exception_ptr& exception,
                                                    const store::Installation& installation) const;
 
@@ -74,18 +77,19 @@ struct Call {
     const Operation& operation;
     const http::Request& http;
     std::string correlation_id;
-    Uuid id;  ///< takes the place of a missing key
+    Uuid id;  ///< random; BasicContext::key derives its keys from this id if the request has no key
     Actor actor;
-    std::optional<std::string> key;  ///< the header, if it counts
-    std::string facts;               ///< for idempotency_open
-    bool marks_first = false;        ///< see own_commits::Exchange::mark_first
+    /// The value of the header Idempotency-Key. It is unset if the request has no key, or if the key is ignored.
+    std::optional<std::string> key;
+    std::string facts;         ///< the JSON argument of idempotency_open, from store::facts_of
+    bool marks_first = false;  ///< see own_commits::Exchange::mark_first
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:
     std::optional<Problem> find_key();
 
-    /// The older fingerprints of an operation with ignored fields. They cover those fields, so they could reveal a
-    /// card number in PostgreSQL's log.
+    /// The older fingerprints of an operation with ignored fields, which we send only if the current one does not
+    /// match. They include the ignored fields, so they could reveal a card number in PostgreSQL's log.
     std::vector<std::string> held_back_;
     std::shared_ptr<const Operation> kept_operation_;
     std::shared_ptr<const http::Request> kept_request_;

@@ -1,4 +1,4 @@
-// Finds the server's statements for deferred constraints.
+// Asks the database for the SQL that checks deferred constraints.
 #include "idempotency/detail/deferred_checks.hpp"
 
 #include "program_error.hpp"

@@ -26,7 +26,8 @@ std::optional<Error> temporary_cause_of(const std::exception_ptr& exception) {
 
 Next Exchange::Machine::failed(std::exception_ptr exception) {
     if (is_around_steps() && request->steps.refusal()) {
-        exception = request->steps.refusal();  // the refusal counts, whatever the handler threw instead
+        // A step was refused or has failed temporarily. That decides the response, whatever the handler threw later.
+        exception = request->steps.refusal();
     }
     try {
         std::rethrow_exception(exception);
@@ -43,12 +44,13 @@ Next Exchange::Machine::failed(std::exception_ptr exception) {
 
 Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr& exception) {
     const std::string& sqlstate = error.sqlstate();
-    const bool is_ours =
-        then_ != nullptr;  // otherwise the error comes from the authentication, or from a step without attempts left
+    // Whether the error comes from an instruction of this exchange, so that a new attempt could help. If none is
+    // pending, the error comes from the authentication, or from a step that has used up its own attempts.
+    const bool is_ours = then_ != nullptr;
     bool may_run_again = retry::helps_now(sqlstate);
     const bool was_long = failed_at.value_or(Clock::now()) >= short_until_;
-    // A cut-off stops only the handler. A new attempt still begins, to learn whether a lost COMMIT has succeeded, or to
-    // store a kept response.
+    // If a time limit may have ended the session, the handler must not run again. A new attempt still begins without
+    // the handler, to learn whether a lost COMMIT has succeeded, or to store the response that we have (Run::is_kept).
     was_cut_off_ |= retry::is_time_limit(sqlstate) || (retry::is_loss(sqlstate) && was_long);
     if (error.in_doubt() && is_ours) {
         // The next idempotency_open tells us whether the attempt has committed. Without a key nobody knows, so the
@@ -59,7 +61,9 @@ Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr
         request->report(Event::Kind::in_doubt);
     }
     const bool was_not_stored = sqlstate == sqlstate::key_left_in_progress && then_ == &Machine::closed;
-    if (step && was_not_stored && !std::exchange(must_hear_close_, true)) {  // another request has taken the key
+    if (step && was_not_stored && !std::exchange(must_hear_close_, true)) {
+        // The step's COMMIT, sent together with idempotency_close, has failed because another request has taken the
+        // key. Try once more with a separate COMMIT, so that we get the refusal of idempotency_close.
         return begin();
     }
     const bool has_moved = sqlstate == "42883" || sqlstate == "3F000";
@@ -80,7 +84,8 @@ Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr
 }
 
 Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_temporary) {
-    if (step) {  // the handler gets the exception
+    if (step) {
+        // Exchange::result rethrows the exception, so that the handler gets it from its call of step().
         step->error = exception;
         request->has_step_in_doubt |= is_in_doubt;
         if (is_temporary || is_in_doubt) {

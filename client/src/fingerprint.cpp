@@ -11,7 +11,8 @@
 namespace idempotency {
 namespace {
 
-/// An upload as version 1.2 has hashed it.
+/// Returns the body of a multipart upload with its boundary removed, which is what version 1.2 of this library hashed.
+/// Returns nothing for any other request.
 std::optional<std::string> without_boundary(const http::Request& request) {
     const std::string_view type = request.headers.get("Content-Type").value_or("");
     const std::size_t found = type.find("boundary=");

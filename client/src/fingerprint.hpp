@@ -9,10 +9,12 @@
 
 namespace idempotency {
 
-/// Each as 64 hexadecimal digits.
+/// The fingerprints of one request. Each fingerprint has 64 hexadecimal digits.
 struct Fingerprints {
     std::string current;
-    std::vector<std::string> older;  ///< none for JSON, unless it has ignored fields
+    /// The fingerprints that earlier versions made of the same request, where they differ from `current`. A JSON body
+    /// has none, unless the operation has ignored fields.
+    std::vector<std::string> older;
 };
 
 /// @throws ProgramError if an ignored field is not a JSON Pointer

@@ -6,7 +6,8 @@
 namespace idempotency {
 namespace {
 
-// In UTF-8, each character from U+EF80 to U+EFFF is one of these two prefixes and a byte with the six lowest bits.
+// We store the bytes 80 to FF as the characters U+EF80 to U+EFFF. In UTF-8, such a character has three bytes: one of
+// these two prefixes, and then a byte that carries the six lowest bits of the original byte.
 constexpr std::string_view below_c0 = "\xEE\xBE";
 constexpr std::string_view from_c0 = "\xEE\xBF";
 

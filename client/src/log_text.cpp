@@ -1,4 +1,5 @@
-// The reason of a failure as text for a log, without values of a request.
+// Turns an exception into text for the log. Most messages are left out by default, because they can quote private data
+// from the request.
 #include "log_text.hpp"
 
 #include <cxxabi.h>
@@ -138,7 +139,7 @@ std::string remedy_for(const Error& error) {
     return "";
 }
 
-/// Appends a sentence, if there is one, after exactly one full stop.
+/// Returns `text` followed by `sentence`, and adds a full stop between them unless `text` ends with one.
 std::string joined(const std::string& text, const std::string& sentence) {
     if (sentence.empty()) {
         return text;

@@ -1,4 +1,4 @@
-// The advice on installing that ends several messages of ProgramError.
+// Says how to install pg_idempotency in a database. Several messages of ProgramError end with this advice.
 #pragma once
 
 #include <string_view>

@@ -1,4 +1,5 @@
-// The public functions of an exchange. They turn exceptions into failures, and look after hooks and steps.
+// The public functions of protocol::Exchange. They call its state machine in exchange.cpp, and pass any exception to
+// failed(). They also run the hooks after a commit, and make the exchange of each step.
 #include "idempotency/protocol.hpp"
 
 #include <utility>

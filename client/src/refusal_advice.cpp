@@ -1,4 +1,4 @@
-// Reads a response to find out what the operator should hear about it.
+// Chooses the warning to log for a refusal, such as the option that would have prevented it.
 #include "refusal_advice.hpp"
 
 #include <nlohmann/json.hpp>

@@ -9,7 +9,8 @@
 
 namespace idempotency {
 
-/// The advice for the log about this problem of idempotency_open or idempotency_close, if an option can prevent it.
+/// Returns the advice to log for `refusal`, a problem document from idempotency_open or idempotency_close. There is
+/// advice only if an option can prevent the refusal.
 /// @param marks_first whether the key got its mark before the handler ran, and not with a write
 [[nodiscard]] std::optional<std::string_view> advice_for(const http::Response& refusal, bool marks_first);
 

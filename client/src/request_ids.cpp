@@ -1,4 +1,5 @@
-// The ids of a request, and the parts of its context that need them.
+// Makes the ids that a request needs: its correlation id, the principal of its sender, the names of its savepoints, and
+// the derived keys that BasicContext::key returns.
 #include "request_ids.hpp"
 
 #include <openssl/evp.h>
@@ -86,8 +87,8 @@ Actor Actor::guest(std::string_view id, std::optional<std::string_view> tenant) 
     Guest guest{sha256_in_hex(id)};
     std::vector<std::string_view> parts{"guests"};
     if (tenant) {
-        // The database would refuse a tenant that is empty or not text. The libraries for other languages replace such
-        // a tenant in the same way.
+        // The database would refuse a tenant that is empty or not text, so we replace such a tenant with a UUID derived
+        // from it. The libraries for other languages derive the same UUID.
         const bool is_usable = !tenant->empty() && is_text(*tenant);
         guest.tenant = is_usable ? std::string(*tenant) : Uuid::of("user", *tenant).to_string();
         parts.emplace_back(*guest.tenant);
@@ -99,7 +100,9 @@ Actor Actor::guest(std::string_view id, std::optional<std::string_view> tenant) 
 Uuid BasicContext::key(std::string_view purpose) const {
     // Every spelling of the header gives the same key.
     std::optional<Uuid> key = key_ ? parse_key(*key_, KeyFormat::text) : std::nullopt;
-    if (key && actor_.as_guest) {  // otherwise two guests who send the same key would share a payment
+    if (key && actor_.as_guest) {
+        // Guests share a principal, so include the guest's id. Otherwise two guests who send the same key would get the
+        // same derived key, and a payment provider would treat their two payments as one.
         key = stored_key_of(*actor_.as_guest, *key);
     }
     const std::string request = key.value_or(request_id_).to_string();

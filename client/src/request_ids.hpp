@@ -1,5 +1,4 @@
-// The ids of a request: for the log, for its key, and for calls to other services.
-// Called by the stage.
+// Reads a request's Idempotency-Key and correlation id, and makes random UUIDs and the names of our savepoints.
 #pragma once
 
 #include <optional>

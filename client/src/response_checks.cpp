@@ -76,7 +76,7 @@ void require_sendable(const http::Response& response) {
         if (!is_header_name(name)) {
             throw ProgramError("the name of a response header is not valid");
         }
-        // A line feed would begin another header, which the sender of the text could choose.
+        // Prevent header injection: if the value comes from a user, a line feed would let that user add a header.
         if (value.find_first_of(std::string_view("\r\n\0", 3)) != std::string::npos) {
             throw ProgramError("the response header " + name + " contains a line feed or a NUL byte");
         }

@@ -15,14 +15,16 @@ namespace idempotency::retry {
 /// or of a pooler often looks like any other lost connection, and would cut off each new run too. Only tests change it.
 inline std::atomic<std::chrono::milliseconds> short_attempt{std::chrono::seconds(1)};
 
-/// Ends a request or a step whose handler does not run again, because a time limit may have ended its session.
+/// The error for a connection that was lost during a long attempt. A time limit may have ended the session, and would
+/// end the next run too, so the request or step fails instead of running its handler again.
 class CutOff final : public Error {
 public:
     CutOff() : Error("08006", "the connection was lost during a long attempt, so the handler does not run again") {}
 };
 
-/// A failure without a SQLSTATE, so nobody knows whether the statement was sent. It counts as 08001 and not as 08006,
-/// because each request would otherwise leave a thread behind for as long as the database is down.
+/// An exception without a SQLSTATE from AtMostOnce::RunStatement, so nobody knows whether the statement was sent. It
+/// counts as 08001 (no connection) and not as 08006 (connection lost). After 08006 the key may be claimed, so during an
+/// outage every request would start a background thread to close its key.
 struct Unexplained : Error {
     explicit Unexplained(const std::string& message) : Error("08001", message) {}
 };

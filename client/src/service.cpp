@@ -1,4 +1,5 @@
-// The state of a service, and its observer.
+// Implements protocol::Service: checks its options, caches where our SQL functions are, and passes events and warnings
+// to the observer.
 #include "service.hpp"
 
 #include <cstdio>

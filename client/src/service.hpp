@@ -34,11 +34,14 @@ struct Service::State {
     // NOLINTBEGIN(*-non-private-member-variables-in-classes): these members do not need mutex_
     const std::string header;
     const std::string key_format;
-    const Options options;  ///< its views refer to the two strings above
+    const Options options;  ///< its string_view members point to `header` and `key_format` above
     Turns turns;
     std::atomic_flag has_warned_of_default_mode;
-    std::atomic<bool> refuses_mark_first = false;  ///< the database is older than 1.7
-    std::atomic<bool> may_be_down = false;         ///< the last idempotency_open has ended with retry::Unexplained
+    /// True once idempotency_open has refused "mark_first", as versions before 1.7 do. We then mark separately.
+    std::atomic<bool> refuses_mark_first = false;
+    /// True from the time that an idempotency_open with "mark_first" fails without a SQLSTATE until a later call
+    /// succeeds. Meanwhile requests mark separately, so that they need no background thread if their claim fails.
+    std::atomic<bool> may_be_down = false;
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:

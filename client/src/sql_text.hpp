@@ -1,5 +1,5 @@
-// Tells the kind of a statement from its text.
-// Called by transactions. A wrong guess must never let work commit, so PostgreSQL has the last word.
+// Guesses the kind of a statement from its text, for the class Transaction. A wrong guess must never let work commit,
+// so Transaction also checks the transaction status that PostgreSQL reports.
 #pragma once
 
 #include <string_view>
@@ -11,8 +11,9 @@ namespace idempotency {
 [[nodiscard]] bool ends_transaction(std::string_view sql);
 [[nodiscard]] bool sets_savepoint(std::string_view sql);
 
-/// Whether the text is a single statement that ends the transaction. Use it for a text that is not sent. The functions
-/// above read only the first statement, because PostgreSQL refuses a text with several in a pipeline.
+/// Whether the text is a single statement that ends the transaction. An inner transaction replaces such a text with a
+/// command for its savepoint, so a second statement would be lost unnoticed. The functions above read only the first
+/// statement, because their text is sent in a pipeline, where PostgreSQL refuses a text with several.
 [[nodiscard]] bool only_ends_transaction(std::string_view sql);
 
 /// These two functions look for session-level advisory locks, which outlive a transaction.

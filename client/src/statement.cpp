@@ -1,4 +1,4 @@
-// The SQL of an operation that is one statement.
+// Wraps the SQL of Operation::statement in a query that passes it the request, and reads its response.
 #include "statement.hpp"
 
 #include <algorithm>
@@ -75,7 +75,8 @@ private:
         } while (depth > 0 && at_ < sql_.size());
     }
 
-    /// @return the text from `begin` up to the closing quote. A doubled quote is like two texts side by side.
+    /// Returns the text from `begin` up to and including the closing quote. A doubled quote needs no special case:
+    /// 'it''s' is read as the two texts 'it' and 's', which cover the same characters.
     std::string_view quoted(std::size_t begin, char quote, bool has_escapes) {
         for (++at_; at_ < sql_.size() && sql_[at_] != quote; ++at_) {
             at_ += has_escapes && sql_[at_] == '\\' ? 1 : 0;
@@ -163,7 +164,8 @@ std::string with_request(std::string_view statement, std::string_view then) {
     if (!parts.queries.empty()) {
         sql.append(parts.queries).append(", ");
     }
-    // If the statement has no column one_time_secret, that name in the subquery means the outer column, which is false.
+    // The column one_time_secret is optional. If the application's statement does not return it, the name resolves to
+    // without.one_time_secret in the outer query, whose value is always false.
     sql.append("effect AS (")
         .append(parts.last)
         .append(
@@ -172,7 +174,7 @@ std::string with_request(std::string_view statement, std::string_view then) {
     return sql.append(then);
 }
 
-// All other queries of an exchange begin with SELECT.
+// Only with_request() makes a query that begins with WITH. Every other query of an exchange begins with SELECT.
 bool is_made_with_request(std::string_view sql) { return sql.starts_with("WITH "); }
 
 bool is_about(const http::Request& request, const Error& error) {

@@ -1,4 +1,4 @@
-// The SQL of an operation that is one statement.
+// Wraps the SQL of Operation::statement, which an operation can have in place of a handler, and interprets its errors.
 // Called by keyed_request.cpp and by the stage.
 #pragma once
 
@@ -10,8 +10,9 @@
 
 namespace idempotency {
 
-/// Wraps the statement in a WITH, with the table `request` in front of it and the table `response` behind it.
-/// `response` has one row, whose columns are NULL if the statement returned no row.
+/// Builds one query around the application's statement, with two common table expressions. The statement can read
+/// `request`, which has the body, principal_id and path from $1 to $3. `response` has one row with the statement's
+/// status, body and one_time_secret, which are NULL if the statement returned no row.
 /// @param statement text of the application, never of a request
 /// @param then      a SELECT that reads from response
 [[nodiscard]] std::string with_request(std::string_view statement, std::string_view then);

@@ -1,4 +1,4 @@
-// The steps of one run of a handler: which are done, and why no further one may run.
+// Tracks the steps of one run of a handler: which steps are done, and whether a failure has stopped the remaining ones.
 // Used by the exchange.
 #pragma once
 
@@ -12,7 +12,7 @@
 
 namespace idempotency {
 
-/// Thrown when idempotency_open or idempotency_close has refused a step. Its response becomes that of the request.
+/// Thrown when idempotency_open or idempotency_close has refused a step. The client gets `response`.
 struct StepRefused {
     http::Response response;
 };
@@ -27,8 +27,8 @@ public:
     /// Forgets all but the first `count` steps, because a new attempt of a step calls the steps inside of it again.
     void forget_after(std::size_t count) { done_.resize(count); }
 
-    /// Lets no further step run. A retry goes on at the step that was refused, so this run of the handler must not take
-    /// another path. Only the first reason is kept.
+    /// Lets no further step run, after a step was refused or has failed temporarily. A retry will continue at that
+    /// step, so the handler must not catch the error and run other steps in its place. Only the first reason is kept.
     void stop(std::exception_ptr reason) noexcept;
     /// The reason given to stop(), or null. Once there is a reason, the handler's response no longer counts.
     [[nodiscard]] const std::exception_ptr& refusal() const noexcept { return refusal_; }

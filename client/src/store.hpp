@@ -18,10 +18,10 @@ namespace idempotency::store {
 /// Where our functions are in one database, and the settings that we have read there.
 struct Installation {
     std::string schema;                            ///< quoted
-    bool is_binary = false;                        ///< see protocol::Options
+    bool is_binary = false;                        ///< whether rows come in PostgreSQL's binary format
     std::chrono::milliseconds wait_limit{10'000};  ///< how long a concurrent retry waits for the first request
-    std::string in_progress_url = "about:blank";   ///< the problem type of the 409 after that wait
-    std::string role = {};                         ///< who has found the functions, quoted; only for the log
+    std::string in_progress_url = "about:blank";   ///< the problem type of the 409 request_in_progress
+    std::string role = {};                         ///< the quoted database role of the service; only for the log
 };
 
 /// The row of idempotency_open and idempotency_close.
@@ -66,14 +66,15 @@ struct Marks {
     std::string commit;
     std::string commit_with_effect;
     std::string recover;
-    protocol::Query always;              ///< the mark as one statement
+    protocol::Query always;              ///< calls idempotency_mark with parameters; marks even without a write
     std::chrono::seconds takeover_time;  ///< after this time, a retry can take a key without a mark
-    bool can_report_mark;                ///< whether the claim comes from a version that knows Ending::has_mark
+    bool can_report_mark;                ///< whether the database is new enough to accept Ending::has_mark
 };
 
 [[nodiscard]] Marks marks_of(const Installation& installation, const std::string& claim);
 
-/// The principal and the key of a claim, as an operator passes them to idempotency_resolve. A guest's id is in neither.
+/// Returns a text for the log with the principal and the key of a claim, as an operator passes them to
+/// idempotency_resolve. The text never contains a guest's id, which is a secret.
 [[nodiscard]] std::string name_of_key(const std::string& claim);
 
 /// The name of the first cookie that the response sets, and that its replay does not.
@@ -88,7 +89,8 @@ struct Ending {
     bool has_effect = false;
     bool is_incomplete = false;  ///< only with own commits
     bool frees_key = false;      ///< the status is temporary, although the operation does not list it
-    bool has_mark = false;       ///< a mark has committed, so a key without it has lost a write
+    /// We have seen a mark commit. If idempotency_close then finds no mark, PostgreSQL has lost the marked write.
+    bool has_mark = false;
 };
 
 /// Whether Operation::temporary_statuses has this status.
@@ -97,8 +99,8 @@ struct Ending {
 [[nodiscard]] protocol::Query close(const Installation& installation, const std::string& claim,
                                     const http::Response& response, const Ending& ending);
 
-/// With these two statements, an operation that is one statement needs one round trip. They raise an error unless the
-/// key is new and the response is an ordinary success, so that nothing else can commit.
+/// These two queries claim the key, run Operation::statement and store its response in one round trip. They raise an
+/// error unless the key is new and the response is an ordinary success, so a COMMIT can safely be sent with them.
 [[nodiscard]] protocol::Command open_for_statement(const Installation& installation, const std::string& facts);
 [[nodiscard]] protocol::Query close_with_statement(const Installation& installation, const Operation& operation,
                                                    const http::Request& request, const Uuid& principal_id);
@@ -106,22 +108,24 @@ struct Ending {
 inline constexpr std::string_view key_is_not_new = "22004";
 
 [[nodiscard]] Result result_in(const Installation& installation, protocol::Values row);
-/// Whether idempotency_open says that the key belongs to another request. The status of that problem is a setting.
+/// Whether idempotency_open has refused the key because a different request has used it. We look at the problem's code,
+/// because a setting can change its status.
 [[nodiscard]] bool is_reuse(const Result& result);
 
-/// Whether idempotency_open says request_in_progress without a request to wait, as it does after its wait for a lock.
+/// Whether idempotency_open says "send" with a request_in_progress, as it does when its wait for the key's lock has
+/// timed out. The answer "wait", with which the library should pause and open again, does not count.
 [[nodiscard]] bool has_waited_in_vain(const Result& result);
 
 /// The age of the attempt that idempotency_open tells us to wait for. It is 0 if the database is too old to say.
 [[nodiscard]] std::chrono::milliseconds age_of_attempt(const Result& result);
 
-/// Gives a response the body that the server has stored. Its length can differ, because jsonb has its own spacing.
+/// Gives a response the body that PostgreSQL has stored. Its length can differ, because jsonb has its own spacing.
 void replace_body(http::Response& response, std::string stored);
 
-/// Puts the headers and the body of a result on top of a response.
+/// Copies the headers of a Result into `response`, replacing those with the same name. If the Result has a body, that
+/// body replaces the response's.
 void apply(Result result, http::Response& response);
 
-/// The response that a result has.
 [[nodiscard]] http::Response response_in(Result result);
 
 /// A query for a database library of which we know nothing. It has one parameter and one result, and both are text.
@@ -130,25 +134,27 @@ struct TextQuery {
     std::string parameter;
 };
 
-/// @param query is not binary, and names the type of each parameter
+/// Rewrites a query so that all its parameters travel in one text, and all its columns come back in one text.
+/// @param query must not use the binary format, and must cast each parameter, as in $1::jsonb
 [[nodiscard]] TextQuery as_text(const protocol::Query& query);
-/// The first row of the original query.
+/// Decodes the text that a TextQuery has returned into the row of the query that was passed to as_text().
 /// @throws ProgramError if the text is not the result of a TextQuery
 [[nodiscard]] protocol::Values row_in(const std::string& result);
 
-// The older functions in keyed_request.hpp need these too.
+// The helpers below also serve keyed_request.cpp, which calls the SQL functions from before idempotency_open.
 
 /// The columns of a row that came as one value in binary format.
 [[nodiscard]] std::array<std::optional<std::string_view>, 5> columns_of(std::string_view record);
 [[nodiscard]] int integer_in(std::string_view bytes);
 /// The headers of a response as a JSON object, with an array of values for each name.
 [[nodiscard]] std::string headers_of(const http::Response& response);
-/// The id of a resource whose body does not go to the server.
+/// Returns the member "id" of a JSON body, if it is a UUID. A body with a one-time secret is not sent to PostgreSQL, so
+/// we read the id of the resource here.
 [[nodiscard]] std::optional<Uuid> id_in(const std::string& body);
 
 using Headers = std::multimap<std::string, std::string>;
-/// @param text a JSON object of the server
-/// @return valid until the next call in this thread
+/// Parses the headers that PostgreSQL has returned, a JSON object with a value or an array of values for each name.
+/// @return a reference that is valid until the next call in this thread
 [[nodiscard]] const Headers& headers_in(std::string_view text);
 
 }  // namespace idempotency::store

@@ -6,7 +6,7 @@
 namespace idempotency {
 
 Turns::Place::Place(Turns& turns, std::string key) : turns_(turns) {
-    Line own(1);  // allocate first, so that running out of memory leaves no empty line in the map
+    Line own(1);  // allocate first, so that running out of memory leaves no empty queue in the map
     // cppcheck-suppress danglingLifetime ; splice keeps the iterator valid
     place_ = own.begin();
     const std::scoped_lock lock(turns_.mutex_);

@@ -1,4 +1,4 @@
-// A request and its concurrent retries take turns, so that those that wait hold no connection.
+// Concurrent requests with the same key wait in a queue in this process, so that the waiting ones hold no connection.
 // Used by the exchange.
 #pragma once
 
@@ -10,13 +10,15 @@
 
 namespace idempotency {
 
-/// A line of requests for each key. Threads can share it.
+/// Has a queue for each key, in which requests wait until the earlier ones with that key have ended. Threads can share
+/// it.
 class Turns {
-    using Line = std::list<std::function<void()>>;  ///< how to wake each request; the first request has the turn
+    using Line = std::list<std::function<void()>>;  ///< a function to wake each request; the first request is running
     using Lines = std::map<std::string, Line>;
 
 public:
-    /// A request's place in a line. Its destructor gives the turn to the next request.
+    /// A request's place in the queue of its key. The destructor leaves the queue, and wakes the next request if this
+    /// one was first.
     class Place {
     public:
         Place(Turns& turns, std::string key);
@@ -25,7 +27,8 @@ public:
         Place& operator=(const Place&) = delete;
 
         [[nodiscard]] bool has_turn() const;
-        /// @param wake is called at once if this place has the turn, and must not throw
+        /// @param wake is called when this place becomes the first in its queue, or at once if it is. It must not
+        /// throw.
         void on_turn(std::function<void()> wake);
 
     private:

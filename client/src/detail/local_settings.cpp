@@ -1,4 +1,4 @@
-// The SQL that reads the local settings.
+// Builds the SQL that reads the settings in libpqxx::Options::local_settings, whose SET LOCAL ends with a Work.
 #include "idempotency/detail/local_settings.hpp"
 
 #include <utility>

@@ -1,4 +1,4 @@
-// The table of the threads that run a request.
+// Maps each thread to the request that it is running, so that code in a shared library can find that request.
 #include "idempotency/detail/request_threads.hpp"
 
 #include <utility>

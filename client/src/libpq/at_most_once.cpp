@@ -11,7 +11,7 @@ namespace {
 protocol::Values run_on_loan(ConnectionSource& connections, const protocol::Query& query) {
     const Loan loan(connections);
     make_ready(loan.connection, no_deadline);
-    if (PQtransactionStatus(loan.connection) == PQTRANS_INTRANS) {  // our statement would commit its open work
+    if (PQtransactionStatus(loan.connection) == PQTRANS_INTRANS) {  // our COMMIT would include the open work
         throw ProgramError("the ConnectionSource has lent a connection that is in a transaction");
     }
     Transaction transaction = Transaction::begin(loan.connection);
@@ -20,7 +20,9 @@ protocol::Values run_on_loan(ConnectionSource& connections, const protocol::Quer
                                 ->execute_and_commit({query.sql, parameters_of(query.values, query.ends_with_bytes),
                                                       Format::binary, Author::library}));
     } catch (const Error& error) {
-        if (error.in_doubt()) {  // the exchange repeats a statement after 08006, and our SQL recognises the repetition
+        if (error.in_doubt()) {
+            // Report a lost reply to COMMIT as a lost connection (08006), so that the exchange sends the statement
+            // again. That is safe, because our SQL functions notice if this attempt has already run the statement.
             throw Error("08006", error.what());
         }
         throw;

@@ -15,8 +15,9 @@ namespace {
 /// 25P02 only says that an earlier statement of the transaction has failed.
 constexpr std::string_view failed_before = "25P02";
 
-/// Whether the error can mean that our statements for deferred constraints are outdated. A deferred trigger can lack a
-/// privilege too, but its error has a context.
+/// Whether the error can mean that our cached SQL for checking deferred constraints is outdated, for example because a
+/// privilege was revoked (42501). A 42501 with a CONTEXT field does not count, because it comes from inside a deferred
+/// trigger.
 bool outdates_checks(std::string_view sqlstate, const PGresult* result) {
     const bool is_of_trigger = sqlstate == "42501" && PQresultErrorField(result, PG_DIAG_CONTEXT) != nullptr;
     return detail::outdates_deferred_checks(sqlstate) && !is_of_trigger;

@@ -1,5 +1,5 @@
-// The statements that we put in front of a handler's statements, because its transaction ends later than the handler
-// thinks, and must not end earlier.
+// Guards the transaction of a request, which stays open until the response is stored. These functions keep a handler
+// from committing early, hold its advisory locks until our commit, and note the settings that we have to undo.
 #include <poll.h>
 #include <sys/socket.h>
 
@@ -36,7 +36,8 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
     }
     request.was_ended |= ends_transaction(sql);
 
-    // A rollback to a savepoint also releases the locks that were kept inside of it.
+    // We hold each advisory lock until our commit by taking it again for the transaction. Do that before an unlock, and
+    // also before a SAVEPOINT, because ROLLBACK TO would release a lock that we took after the savepoint.
     if (releases_advisory_lock(sql) || (request.has_advisory_lock && sets_savepoint(sql))) {
         queue.push_back({std::string(keep_advisory_locks), {}});
     }
@@ -46,7 +47,8 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
         remember_role();
         request.has_set_role = true;
     }
-    // Inside an inner transaction, the release of its savepoint ends the read-only mode, so we need not.
+    // A read-only mode that is set in an inner transaction ends when that savepoint is released. So end_read_only() is
+    // needed only if the handler sets the mode outside of any inner transaction.
     request.has_set_read_only |= request.is_in_keyed_handler && request.savepoints.empty() && may_set_read_only(sql);
     for (RequestScope::Savepoint& savepoint : request.savepoints) {
         std::erase_if(savepoint.settings, [&](const auto& setting) { return sets_for_session(sql, setting.first); });
@@ -72,7 +74,9 @@ void RequestScope::guard_libpq(PGconn* connection, std::string_view command) noe
     while (PQisBusy(connection) != 0 && (poll(&input, 1, -1) >= 0 || errno == EINTR) &&
            PQconsumeInput(connection) != 0) {}
     if (PQtransactionStatus(connection) == PQTRANS_IDLE) {
-        shutdown(PQsocket(connection), SHUT_RDWR);  // or the handler's next statement would commit by itself
+        // The handler has ended the transaction, so cut the connection. Otherwise the handler's next statement would
+        // run in autocommit mode, and commit without the key.
+        shutdown(PQsocket(connection), SHUT_RDWR);
         was_cut = true;
     }
 }

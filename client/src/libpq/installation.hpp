@@ -11,7 +11,8 @@ namespace idempotency {
 /// @throws Error
 [[nodiscard]] bool stores_headers(Transaction& transaction);
 
-/// @throws ProgramError that says how to update, unless stores_headers()
+/// Checks that stores_headers() is true.
+/// @throws ProgramError otherwise, with a message that says how to update pg_idempotency in the database
 void require_stored_headers(Transaction& transaction);
 
 }  // namespace idempotency

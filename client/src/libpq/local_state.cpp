@@ -11,8 +11,8 @@
 namespace idempotency {
 namespace {
 
-// We save the role from before the handler's first change in a setting, so that a rollback to a savepoint undoes the
-// change and the saved value together.
+// Before the handler first changes its role, we save the old role in the setting idempotency_claim.role. We use a
+// setting and not a variable, so that a rollback to a savepoint undoes the change and the saved value together.
 constexpr std::string_view save_role = R"(
     SELECT pg_catalog.set_config('idempotency_claim.role', pg_catalog.current_setting('role'), true)
     WHERE coalesce(pg_catalog.current_setting('idempotency_claim.role', true), '') = '')";
@@ -26,8 +26,8 @@ constexpr std::string_view take_role_of_service = R"(
 
 }  // namespace
 
-/// Tries again under the service's role if it finds nothing, because the handler may have set a role that cannot see
-/// our functions.
+/// Asks the database for the SQL that checks deferred constraints. If the current role finds none, this function asks
+/// again under the service's role, because the handler may have set a role that cannot see our functions.
 detail::DeferredChecks Transaction::State::find_deferred_checks() {
     const auto first_row = [this](const std::string& sql) {
         queue.push_back({sql, {}});
@@ -59,10 +59,12 @@ std::optional<Statement> Transaction::State::deferred_check(bool has_set_constra
         if (!flush(false).back()[0][0].as<bool>()) {
             return std::nullopt;
         }
-        checks = find_deferred_checks();  // the database may have been updated since
+        // Our cached result says that the functions are missing, but somebody may have installed them since.
+        checks = find_deferred_checks();
     }
     if (!checks->are_installed()) {
-        session->request->is_doomed = true;  // even if the handler catches the exception
+        // The constraints cannot be checked, so the request must not commit even if the handler catches the exception.
+        session->request->is_doomed = true;
         throw ProgramError(detail::deferred_checks_are_missing());
     }
     return Statement{has_set_constraints ? checks->every : checks->due, {}};
@@ -82,13 +84,15 @@ void Transaction::State::end_local_settings(const Settings& before) {
 
 void Transaction::State::remember_role() { queue.push_back({std::string(save_role), {}}); }
 
-// PostgreSQL refuses SET TRANSACTION READ WRITE by now, but the read-only mode ends with the savepoint in which it was
-// set.
+// PostgreSQL refuses SET TRANSACTION READ WRITE after a transaction's first query. But a read-only mode ends with the
+// savepoint in which it was set, so we release the savepoint that encloses the handler.
 void Transaction::State::end_read_only() { queue.push_back({"RELEASE " + savepoint_name(0), {}}); }
 
 void Transaction::State::end_role() {
     if (std::optional<Statement> check = deferred_check(/*has_set_constraints=*/false)) {
-        queue.push_back(*std::move(check));  // deferred triggers run with the role of the handler
+        // Run the deferred triggers before the role is reset, so that they run under the handler's role as at its
+        // COMMIT.
+        queue.push_back(*std::move(check));
     }
     queue.push_back({std::string(return_to_role), {}});
 }

@@ -208,7 +208,8 @@ void end_copy(PGconn* connection, ExecStatusType status, Limited& limited) {
     while (limited.skip_copied_row()) {}
 }
 
-/// Whether an error says that an earlier prepared statement is no longer valid, or does not belong to this session.
+/// Whether the error concerns our prepared statements, so that the statement can work if it is sent again. A prepared
+/// statement can be outdated or dropped, and a pooler can give us a session that lacks it or already has its name.
 bool is_about_preparation(PGconn* connection, const PGresult* result, const Sent& failed) {
     const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
     const bool names_ours = field(result, PG_DIAG_MESSAGE_PRIMARY).find(name_prefix) != std::string::npos;
@@ -272,7 +273,7 @@ Reply receive(PGconn* connection, const Expected& expected, Limited& limited) {
             reply.is_outdated = is_about_preparation(connection, result.get(), expected[successes]);
             forget_unprepared(connection, expected, successes);
             if (reply.is_outdated) {
-                state_of(connection).prepared.clear();  // the others are probably outdated too
+                state_of(connection).prepared.clear();  // our other prepared statements are probably outdated too
             }
         }
     }
@@ -290,7 +291,8 @@ Error connection_is_busy() {
 
 void read_end_of_reply(PGconn* connection, TimePoint deadline) {
     if (PQtransactionStatus(connection) == PQTRANS_ACTIVE && PQpipelineStatus(connection) == PQ_PIPELINE_OFF) {
-        (void)Limited(connection, deadline).wait_while_busy();  // after the deadline, the connection is still busy
+        // Ignore a timeout here. The connection then stays busy, which the caller or the next statement notices.
+        (void)Limited(connection, deadline).wait_while_busy();
     }
 }
 

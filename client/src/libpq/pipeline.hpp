@@ -35,11 +35,13 @@ struct Statement {
     Author author = Author::library;
 };
 
-/// @throws Error if PostgreSQL could never accept the statement. Sending such a statement would cost the connection.
+/// Checks a statement before it is sent, because sending one that is too large would break the connection.
+/// @throws Error if the statement has more than 65,535 parameters, is larger than 1 GB, or contains a NUL byte
 void check_statement(const Statement& statement);
 
-/// Reads the end of a reply, but no result that the application has left unread. An application can stop reading after
-/// its last result, because PQexec would read that end for it.
+/// Waits for ReadyForQuery, the message with which PostgreSQL ends its reply to a statement that the application sent
+/// through libpq. Applications can leave that message unread, because their next PQexec would read it. If a result is
+/// still unread, this function leaves the result alone, and the connection stays busy.
 void read_end_of_reply(PGconn* connection, TimePoint deadline);
 
 /// @throws Error 55006 if the application is not done with a statement of its own
@@ -58,7 +60,8 @@ struct Reply {
     std::optional<Error> error;  ///< the first error
     std::string last_command;    ///< the last command tag, which is ROLLBACK for the COMMIT of a failed transaction
     bool has_committed = false;  ///< a COMMIT in the pipeline succeeded
-    /// Whether the error only says that an earlier preparation is outdated, so the statement works if it is sent again.
+    /// Whether the error only says that one of our prepared statements is outdated or gone. The statement then works if
+    /// it is sent again.
     bool is_outdated = false;
 };
 

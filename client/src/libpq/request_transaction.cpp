@@ -24,8 +24,9 @@ void release_locks_after_error(const TransactionAccess::State& state) noexcept {
     }
 }
 
-/// Throws for the errors that our claim can cause by coming first in the transaction, because the handler's response to
-/// such an error must not be stored.
+/// Throws if the handler has failed only because it runs inside of our transaction. For example, SET TRANSACTION raises
+/// 25001 because our claim came first, and a procedure that commits raises 2D000. The handler's response to such an
+/// error must not be stored.
 void require_no_error_of_ours(std::string_view sqlstate) {
     if (sqlstate == "25001" || sqlstate == "2D000") {
         throw ProgramError(
@@ -50,7 +51,9 @@ void RequestTransaction::begin(TimePoint deadline) {
     state = TransactionAccess::State::begin(borrow(deadline), deadline);
     state->borrow = [this] { return borrow(no_deadline); };
     std::shared_ptr<RequestScope>& request = state->session->request;
-    if (!request) {  // otherwise a handler has called the stage, and the source has lent the same connection
+    // If the connection already has a request, this is a nested request: a handler has called Stage::handle, and the
+    // ConnectionSource has returned the handler's own connection.
+    if (!request) {
         request = std::make_shared<RequestScope>();
         request->outermost = state.get();
     }
@@ -64,7 +67,9 @@ void RequestTransaction::give_back() noexcept {
     }
     if (state.connection != nullptr && state.session->is_open) {
         if (ends_request && state.session->request->was_cut) {
-            PQconsumeInput(state.connection);  // libpq notices the loss, and so does a pool that asks it
+            // guard_libpq() has shut the socket down. Read from it, so that libpq marks the connection as bad, and a
+            // pool that checks PQstatus does not reuse it.
+            PQconsumeInput(state.connection);
         }
         state.roll_back();
     }
@@ -97,11 +102,13 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     TransactionAccess::State& state = *TransactionAccess::state(transaction_);
     const ConnectionState& session = *state.session;
     RequestScope& request = *session.request;
-    read_end_of_reply(state.connection, state.deadline);  // its end says whether the transaction has failed
+    // libpq learns whether the transaction has failed only from the last message of PostgreSQL's latest reply.
+    read_end_of_reply(state.connection, state.deadline);
     request.is_doomed |= request.savepoints.size() > state.level;
     seen.has_statement = activity() != activity_before_;
     seen.failure = transaction_.failure();
-    if (!session.last_error.empty()) {  // the handler has recovered from earlier errors with a savepoint
+    if (!session.last_error.empty()) {
+        // Report only the last error. To get past an earlier one, the handler must have rolled back to a savepoint.
         seen.sqlstates = {session.last_error};
     }
     if (request.holds_key && is_final_error(status)) {
@@ -110,7 +117,8 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     seen.has_inner_commit = request.has_inner_commit;
     if (is_outermost()) {
         request.is_in_keyed_handler = false;
-        // Otherwise the rollback undoes the handler's settings.
+        // If the work is to commit, undo the handler's read-only mode and role, so that we can store the response. In
+        // any other case, the rollback undoes them.
         const bool keeps_work = status < 400 && seen.failure.empty();
         if (keeps_work && request.has_set_read_only) {
             state.end_read_only();

@@ -15,7 +15,8 @@
 namespace idempotency {
 
 /// Holds one Transaction object for all attempts. The Transaction outlives its connection, because a hook of on_commit
-/// can have a reference to it. If a hook uses it, it borrows a connection again, and each statement commits by itself.
+/// can have a reference to it. If a hook runs a statement, the Transaction borrows a connection again, and runs the
+/// statement in autocommit mode.
 class RequestTransaction {
 public:
     explicit RequestTransaction(ConnectionSource& source);
@@ -36,7 +37,9 @@ public:
     /// @param holds_key whether a key is claimed. If the handler then ends the transaction, it cannot open another one.
     /// @param hooks the handler's hooks. The rollback of an inner transaction removes the hooks that were added in it.
     void enter_handler(bool holds_key, std::vector<std::function<void()>>& hooks);
-    /// Call it after the handler has returned. An inner transaction that is still open dooms the request.
+    /// Call it after the handler has returned `status`. It records in `seen` what the handler did, and undoes the
+    /// handler's role and read-only mode if the work is to commit. If an inner transaction is still open, the request
+    /// cannot commit.
     void leave_handler(int status, protocol::Seen& seen);
 
 private:

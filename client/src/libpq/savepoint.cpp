@@ -15,7 +15,9 @@ void RequestScope::note_statements_at(std::size_t level) noexcept {
 
 void Transaction::State::open_savepoint(const std::shared_ptr<RequestScope>& request) {
     State& outermost = *request->outermost;
-    outermost.flush_queue();  // these statements came first, and must stay if this transaction rolls back
+    // Send the outer transaction's queued statements before the SAVEPOINT, so that a rollback of the new inner
+    // transaction does not undo them.
+    outermost.flush_queue();
     outer = request;
     level = request->savepoints.size() + 1;
     deadline = std::min(deadline, outermost.deadline);
@@ -31,7 +33,8 @@ void Transaction::State::open_savepoint(const std::shared_ptr<RequestScope>& req
 void Transaction::State::release_savepoint() {
     const std::shared_ptr<RequestScope> request = outer->lock();
     if (request && request->savepoints.size() != level) {
-        request->is_doomed = true;  // RELEASE would also commit the transaction inside of this one
+        // A transaction inside of this one is still open, and RELEASE would commit its work too.
+        request->is_doomed = true;
     }
     std::optional<Statement> check;
     try {
@@ -52,22 +55,25 @@ void Transaction::State::release_savepoint() {
         flush(false);
     } catch (const Error&) {
         if (check && !session->deferred_checks) {
-            request->is_doomed = true;  // our check was outdated, so this failure may not be the handler's fault
+            // The error has shown that our cached SQL for deferred constraints is outdated. So the failure may not be
+            // the handler's fault, and the handler's response to it must not commit.
+            request->is_doomed = true;
         } else if (check && !stop) {
             look_for_outer_violation(*request, *check);
         }
-        roll_back_savepoint();  // as a COMMIT that fails does
+        roll_back_savepoint();  // a real COMMIT also rolls back when it fails
         throw;
     }
-    // cppcheck-suppress nullPointerRedundantCheck ; without a request, obstacle() has an error
+    // cppcheck-suppress nullPointerRedundantCheck ; if request were null, stop_with() would have thrown above
     request->savepoints.pop_back();
     request->has_inner_commit = true;  // cppcheck-suppress nullPointerRedundantCheck
     has_savepoint = false;
     --level;
 }
 
-/// Repeats a failed check without this inner transaction's rows, because PostgreSQL checks the rows of all open
-/// transactions together. If the check fails again, we cannot know whether this transaction could have committed.
+/// After a deferred constraint has failed, rolls this inner transaction back, and checks the constraints again.
+/// PostgreSQL checks the rows of the outer transactions too, so the violation may be theirs. If the second check fails,
+/// we cannot know whether the inner transaction could have committed, so the request cannot commit.
 void Transaction::State::look_for_outer_violation(RequestScope& request, const Statement& check) const {
     const std::vector<Statement> statements{{"ROLLBACK TO " + savepoint_name(level), {}}, check};
     const Reply reply = run_pipeline(connection, statements, deadline);

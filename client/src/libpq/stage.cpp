@@ -14,15 +14,16 @@
 namespace idempotency {
 namespace {
 
-// idempotency_open overwrites app.principal. If at_begin has set it, we restore that value, because the handler sees it
-// without a key too. The connection's default, which set_config returns for NULL, does not count as set.
+// idempotency_open overwrites the setting app.principal. If the application has set it in StageOptions::at_begin, we
+// save that value and restore it after the claim, so that the handler sees the same value with and without a key. We do
+// not save the connection's default, which we learn by calling set_config with NULL.
 constexpr std::string_view remember_principal = R"(SELECT pg_catalog.set_config('idempotency_claim.principal',
     coalesce(nullif(pg_catalog.current_setting('app.principal', true), pg_catalog.set_config('app.principal', NULL, true)), ''), true))";
 constexpr std::string_view restore_principal = R"(SELECT pg_catalog.set_config('app.principal', remembered, true)
     FROM pg_catalog.current_setting('idempotency_claim.principal') AS remembered
     WHERE remembered <> '')";
 
-/// Runs the statement of an operation in place of a handler.
+/// Runs the SQL in Operation::statement, which takes the place of a handler.
 http::Response run_statement_in(Context& context, const http::Request& request, protocol::Seen& seen) {
     try {
         bool secret = false;
@@ -38,7 +39,8 @@ http::Response run_statement_in(Context& context, const http::Request& request, 
         if (!is_about(request, error)) {
             throw;
         }
-        // The bad value may have come from a table after all. Then a retry works once somebody has corrected the row.
+        // is_about() only guesses that the invalid value came from the request. If it came from a table, a retry works
+        // once somebody has corrected the row, so this 400 must not be stored.
         seen.may_be_temporary = true;
         return context.problem(400, "validation_failed", "The request is not valid.");
     }
@@ -66,7 +68,8 @@ private:
     protocol::Respond run(protocol::Next next, Code code) {
         code_ = std::move(code);
         protocol::Respond respond = protocol::run(exchange_, std::move(next), *this);
-        exchange_.finish(context_, [this] { end(); });  // a hook that uses the transaction borrows a connection
+        // A hook that runs a statement borrows a new connection, so end() gives that connection back after each hook.
+        exchange_.finish(context_, [this] { end(); });
         return respond;
     }
 
@@ -106,7 +109,9 @@ private:
 
     void command(protocol::Command command) override {
         state().enqueue({std::move(command.sql), parameters_of(std::move(command.values))});
-        if (keeps_principal()) {  // a Command comes between each claim and the work of its operation
+        if (keeps_principal()) {
+            // idempotency_open has overwritten app.principal. Restore it here, because the last instruction before the
+            // handler or Operation::statement runs is always a Command.
             state().enqueue({std::string(restore_principal), {}});
         }
     }
@@ -143,7 +148,7 @@ private:
     std::optional<Context>& context_;  ///< the context of the last run of the handler
     RequestTransaction transaction_;
     Code code_;
-    bool is_step_ = false;  ///< a step uses the context of the handler around it
+    bool is_step_ = false;  ///< whether this driver runs a step, which uses the handler's context
 };
 
 Transaction& Context::transaction() const {

@@ -1,4 +1,4 @@
-// The inside of a Transaction.
+// The private state of the class Transaction, and the state that all transactions of one request share.
 // Shared by transaction.cpp, savepoint.cpp, guard.cpp, local_state.cpp and request_transaction.cpp.
 #pragma once
 
@@ -21,7 +21,7 @@
 namespace idempotency {
 
 struct Transaction::State {
-    /// Values by the name of their setting, in upper case.
+    /// Maps the name of a setting, in upper case, to its value.
     using Settings = std::map<std::string, std::string>;
 
     /// Makes a state that has no connection yet.
@@ -37,11 +37,14 @@ struct Transaction::State {
     bool is_own = true;               ///< begin() opened the transaction, so it ends with this object
     TimePoint deadline = no_deadline;
     std::vector<Statement> queue;
-    std::size_t opening = 0;     ///< how many statements in front of the queue only open the transaction
-    bool is_expected = false;    ///< a transaction has to be open when the next statement runs
-    std::optional<Error> stop;   ///< why nothing can run any more
-    unsigned uses = 0;           ///< how often the application has used the transaction, even without success
-    unsigned losses_before = 0;  ///< the count of the connection's RollbackWatch at the beginning
+    /// How many of the first statements in `queue` do nothing but open the transaction, such as BEGIN.
+    std::size_t opening = 0;
+    bool is_expected = false;   ///< a transaction has to be open when the next statement runs
+    std::optional<Error> stop;  ///< why nothing can run any more
+    unsigned uses = 0;          ///< how often the application has used the transaction, even without success
+    /// The connection's RollbackWatch::losses() when this transaction began. If that count has grown, a ROLLBACK has
+    /// undone more than its sender's work.
+    unsigned losses_before = 0;
 
     /// For an inner transaction, the request that it belongs to.
     std::optional<std::weak_ptr<RequestScope>> outer;
@@ -52,7 +55,8 @@ struct Transaction::State {
         return (is_expected || !is_own) && PQtransactionStatus(connection) != PQTRANS_IDLE;
     }
 
-    // The functions of Transaction, for statements of either Author.
+    // These functions implement those of Transaction. Each Statement says whether the library or the application wrote
+    // it.
     Rows execute(Statement statement);
     void enqueue(Statement statement);
     void commit();
@@ -60,8 +64,9 @@ struct Transaction::State {
 
     /// Each function that the application calls on a Transaction begins with use().
     void use();
-    /// Like use(), for a call that sends the queue.
-    /// @throws Error 55006 before anything in the queue is lost
+    /// Works like use(), for a call that sends the queued statements to PostgreSQL.
+    /// @throws Error 55006 if the connection is busy with a statement that the application sent through libpq. The
+    /// queued statements then stay in `queue`.
     void use_to_send();
     void add(Statement statement);
     void add_commit();
@@ -70,7 +75,7 @@ struct Transaction::State {
     void flush_queue();
     /// The error that every further statement gets, if there is one.
     [[nodiscard]] std::optional<Error> obstacle() const;
-    /// Rolls back unless the transaction has committed.
+    /// Rolls back this transaction if it is still open. An inner transaction rolls back only to its savepoint.
     void roll_back() noexcept;
 
     // In savepoint.cpp.
@@ -79,27 +84,32 @@ struct Transaction::State {
     void roll_back_savepoint() noexcept;
 
     // In local_state.cpp.
-    /// Queues the end of a role that the handler has set. That role may have no privileges on the keys.
+    /// Queues a return to the role from before the handler's SET ROLE, because the handler's role may have no
+    /// privileges on the keys.
     void end_role();
-    /// Queues the end of a read-only mode that the handler has set, since the response could not be stored in it.
+    /// Queues a statement that makes the transaction writable again after the handler has made it read-only, because we
+    /// still have to store the response.
     void end_read_only();
 
 private:
-    /// Sends the queue, and reads the settings whose SET LOCAL an inner transaction has to end.
+    /// Sends the queued statements, and reads the current role and search_path. An inner transaction restores both when
+    /// it commits, as the end of a real transaction would after SET LOCAL.
     [[nodiscard]] Settings read_settings();
     /// Returns the statement that checks the deferred constraints and runs the deferred triggers, as COMMIT does.
     /// Finding that statement can send the queue.
     /// @return nothing if there is nothing to check
-    /// @throws Error, and ProgramError if the database has to be updated. Then the request is doomed.
+    /// @throws Error, and ProgramError if the database has to be updated. After a ProgramError, the request cannot
+    /// commit.
     [[nodiscard]] std::optional<Statement> deferred_check(bool has_set_constraints);
     [[nodiscard]] detail::DeferredChecks find_deferred_checks();
-    /// Queues the end of SET LOCAL, which the release of a savepoint leaves out.
+    /// Queues statements that restore the settings in `before`, because RELEASE SAVEPOINT does not undo SET LOCAL.
     void end_local_settings(const Settings& before);
-    /// Queues a statement that keeps the current role for end_role().
+    /// Queues a statement that saves the current role, so that end_role() can return to it.
     void remember_role();
 
     // In guard.cpp.
-    /// Looks at a statement of a handler before it is queued.
+    /// Call it before a handler's statement is queued. It refuses a statement after the end of a keyed transaction, and
+    /// queues our own statements first if the handler's would commit, release an advisory lock or change the role.
     void guard_request(RequestScope& request, const Statement& statement);
     void guard_commit(const RequestScope& request);
 
@@ -136,12 +146,12 @@ struct RequestScope {
     bool was_ended = false;             ///< a statement such as ROLLBACK was queued
     bool is_doomed = false;             ///< work was lost or could not be undone, so nothing may commit
     bool has_inner_commit = false;      ///< an inner transaction was committed
-    bool is_in_keyed_handler = false;   ///< the statements come from the handler, and the key is open
+    bool is_in_keyed_handler = false;   ///< a handler is running, between idempotency_open and idempotency_close
     bool has_advisory_lock = false;     ///< the handler has asked for a session-level advisory lock
     bool has_set_role = false;
     bool has_set_read_only = false;
     bool has_own_rollback = false;  ///< the handler has sent ROLLBACK or ROLLBACK TO with libpq
-    bool was_cut = false;           ///< that rollback ended the transaction, so we have cut the connection
+    bool was_cut = false;           ///< the handler's ROLLBACK ended the transaction, so we cut the connection
     /// Set if a deferred constraint of an outer transaction did not hold when an inner transaction wanted to commit.
     /// Nothing may commit then.
     std::optional<Error> violation;
@@ -155,7 +165,8 @@ struct RequestScope {
     void guard_libpq(PGconn* connection, std::string_view command) noexcept;
 };
 
-/// Call it for a connection that a ConnectionSource has just lent. Its last user may have left results unread.
+/// Call it for a connection that you have just got from a ConnectionSource. It discards any results that the
+/// connection's previous user has left unread.
 void make_ready(PGconn* lent, TimePoint deadline);
 
 /// 25P01, for a statement that would run outside of its transaction.

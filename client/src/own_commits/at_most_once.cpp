@@ -93,7 +93,8 @@ http::Response call(const std::function<http::Response(AtMostOnce::Context&)>& h
     }
 }
 
-// idempotency_close takes a body without a Content-Type for JSON, unless that header is present and empty.
+// If a response has no Content-Type, idempotency_close assumes that its body is JSON. An empty Content-Type prevents
+// that assumption, so we add one here, and without_empty_type() removes it before the response is sent.
 http::Response with_empty_type(http::Response response) {
     if (!response.body.empty() && !response.headers.get("Content-Type")) {
         response.headers.add("Content-Type", "");

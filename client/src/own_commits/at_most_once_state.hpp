@@ -1,4 +1,4 @@
-// The inside of an AtMostOnce. Its constructor for a Pool is in libpq/at_most_once.cpp, because it needs libpq.
+// The private state of AtMostOnce. The constructor for a Pool is in libpq/at_most_once.cpp, because it needs libpq.
 #pragma once
 
 #include "idempotency/at_most_once.hpp"

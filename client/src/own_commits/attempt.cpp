@@ -1,4 +1,5 @@
-// The notes that a driver and an exchange share about one run of a handler.
+// Records the marks, writes and errors that the database driver sees during one run of a handler with own commits.
+// own_commits::Exchange reads that record when it closes the key.
 #include <algorithm>
 
 #include "idempotency/own_commits.hpp"

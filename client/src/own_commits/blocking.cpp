@@ -1,4 +1,4 @@
-// The loop between an exchange with own commits and a driver that waits in its thread.
+// Runs an own_commits::Exchange on a blocking driver, and closes keys in the background after an outage.
 #include "idempotency/own_commits_blocking.hpp"
 
 #include <cstdio>

@@ -24,7 +24,8 @@ bool is_from_before_restart(const store::Result& opened) {
     return store::age_of_attempt(opened) > Clock::now() - process_began_at;
 }
 
-/// Whether one of these errors would leave a key without a mark free. sql/own_commits.sql has the same list.
+/// Whether one of these SQLSTATEs is a temporary error. After such an error, idempotency_close frees a key that has no
+/// mark, so that the retry runs. sql/own_commits.sql has the same list.
 bool has_temporary_error(const std::vector<std::string>& sqlstates) {
     return std::ranges::any_of(sqlstates, [](std::string_view sqlstate) {
         return retry::helps_later(sqlstate) && !retry::is_time_limit(sqlstate);
@@ -101,7 +102,9 @@ Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
     }
     // Each idempotency_open of this request has the same attempt id, so it recognises a claim whose reply was lost.
     call_.facts = store::with_attempt(std::move(call_.facts), random_uuid());
-    // During an outage, each request whose open may have marked its key would leave a thread behind to free it.
+    // To mark first, we normally let idempotency_open set the mark together with the claim. While the database seems to
+    // be down, we mark separately. Otherwise each failed open might have marked its key, and so each request would
+    // start a background thread to free that key.
     marks_with_claim_ = call_.marks_first && !call_.service->refuses_mark_first && !call_.service->may_be_down;
     return open();
 }
@@ -137,7 +140,9 @@ Next Exchange::Machine::opened() {
     if (result.next == "run") {
         return claimed(result.claim.value());
     }
-    // No earlier open of this attempt has claimed the key, unless this one has waited in vain for that one's commit.
+    // An earlier idempotency_open of this attempt may have lost its reply. The present reply shows that the earlier
+    // call has not claimed the key. The exception is a timeout on the key's lock, because the earlier call may hold
+    // that lock and still commit.
     is_unsettled_ = is_unsettled_ && marks_with_claim_ && store::has_waited_in_vain(result);
     if (in_background_until_) {
         return is_unsettled_ && may_try_again() ? try_again("", &Machine::open) : respond({});
@@ -216,7 +221,9 @@ Next Exchange::Machine::handled(http::Response response, const BasicContext& con
 Next Exchange::Machine::close() {
     phase_ = Phase::closing;
     const Attempt::Notes notes = attempt_->notes();
-    if (notes.has_unmarked_write && !notes.has_mark && !is_replaced_) {  // else an error would free the key
+    if (notes.has_unmarked_write && !notes.has_mark && !is_replaced_) {
+        // A write may have committed without a mark, so mark the key now. Otherwise idempotency_close would free the
+        // key after an error response, and a retry would repeat the write.
         return then(attempt_->sql().mark, &Machine::marked);
     }
     if (std::ranges::find(notes.sqlstates, sqlstate::attempt_replaced) != notes.sqlstates.end()) {
@@ -274,8 +281,9 @@ Next Exchange::Machine::closed() {
     return respond(std::move(outcome_.response));
 }
 
-/// Whether retries get outcome_unknown after this reply of idempotency_close. It says send only if the key has a mark,
-/// but watch if the mark was lost.
+/// Whether retries get outcome_unknown after this reply of idempotency_close. For a 5xx, the reply "send" means that
+/// the key has a mark. If PostgreSQL has lost the mark, the reply is "watch", so we also check whether we saw a mark
+/// commit.
 bool Exchange::Machine::has_failed_after_mark(const store::Result& closed) const {
     const int status = outcome_.response.status;
     const bool frees_key = !outcome_.has_run || store::is_temporary(operation_, status);
@@ -286,7 +294,8 @@ bool Exchange::Machine::has_failed_after_mark(const store::Result& closed) const
 /// retry from repeating it.
 void Exchange::Machine::warn_of_unseen_effect() const {
     const Attempt::Notes notes = attempt_->notes();
-    const bool may_have_mark = notes.has_mark || has_temporary_error(notes.sqlstates);  // a COMMIT can lose its reply
+    // A temporary error can be a connection that was lost during COMMIT, and that COMMIT may have set the mark.
+    const bool may_have_mark = notes.has_mark || has_temporary_error(notes.sqlstates);
     if (!may_have_mark && !outcome_.has_hooks && claims_success(outcome_.response)) {
         call_.warn(
             "a keyed request succeeded without a write that marks its key, so a retry can run the handler again. If the"
@@ -295,8 +304,8 @@ void Exchange::Machine::warn_of_unseen_effect() const {
     }
 }
 
-/// Warns of a stored error response that a later retry would not have met. After a mark, idempotency_close stores even
-/// such a response.
+/// Warns if an error response was stored after a temporary database error, such as a deadlock. A retry might have
+/// succeeded, but once the key has a mark, idempotency_close stores even such a response.
 void Exchange::Machine::warn_of_stored_error() const {
     const Attempt::Notes notes = attempt_->notes();
     if (outcome_.response.status < 400 || !has_temporary_error(notes.sqlstates)) {

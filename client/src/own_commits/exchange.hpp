@@ -74,7 +74,7 @@ private:
     struct Outcome {
         http::Response response;
         bool is_secret = false;
-        bool has_hooks = false;   ///< the handler has hooks, which are due if the response stands
+        bool has_hooks = false;   ///< the handler has added hooks, and its status is below 400
         bool is_storable = true;  ///< if false, idempotency_close gets only the status
         bool has_run = true;      ///< if false, the key becomes free, even if it has a mark
     };
@@ -89,8 +89,8 @@ private:
     int tries_ = 1;  ///< the tries in this phase
     int waits_ = 0;  ///< how often we have waited for another attempt with this key
     bool has_added_principal_ = false;
-    bool marks_with_claim_ = false;  ///< idempotency_open gets the member mark_first
-    bool was_refused_ = false;       ///< idempotency_open has raised 22023, perhaps because of that member
+    bool marks_with_claim_ = false;  ///< we pass "mark_first" to idempotency_open
+    bool was_refused_ = false;       ///< idempotency_open has raised 22023, perhaps because it lacks "mark_first"
 
     std::string claim_;
     Clock::duration takeover_time_{};
