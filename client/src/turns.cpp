@@ -6,25 +6,25 @@
 namespace idempotency {
 
 Turns::Place::Place(Turns& turns, std::string key) : turns_(turns) {
-    Line own(1);  // allocate first, so that running out of memory leaves no empty queue in the map
+    Queue own(1);  // allocate first, so that running out of memory leaves no empty queue in the map
     // cppcheck-suppress danglingLifetime ; splice keeps the iterator valid
     place_ = own.begin();
     const std::scoped_lock lock(turns_.mutex_);
-    line_ = turns_.lines_.try_emplace(std::move(key)).first;
-    line_->second.splice(line_->second.end(), own);
+    queue_ = turns_.queues_.try_emplace(std::move(key)).first;
+    queue_->second.splice(queue_->second.end(), own);
 }
 
 Turns::Place::~Place() {
     std::function<void()> wake_next;
     {
         const std::scoped_lock lock(turns_.mutex_);
-        Line& line = line_->second;
-        const bool had_turn = place_ == line.begin();
-        line.erase(place_);
-        if (line.empty()) {
-            turns_.lines_.erase(line_);
+        Queue& queue = queue_->second;
+        const bool had_turn = place_ == queue.begin();
+        queue.erase(place_);
+        if (queue.empty()) {
+            turns_.queues_.erase(queue_);
         } else if (had_turn) {
-            wake_next = std::exchange(line.front(), nullptr);
+            wake_next = std::exchange(queue.front(), nullptr);
         }
     }
     if (wake_next) {
@@ -34,13 +34,13 @@ Turns::Place::~Place() {
 
 bool Turns::Place::has_turn() const {
     const std::scoped_lock lock(turns_.mutex_);
-    return place_ == line_->second.begin();
+    return place_ == queue_->second.begin();
 }
 
 void Turns::Place::on_turn(std::function<void()> wake) {
     {
         const std::scoped_lock lock(turns_.mutex_);
-        if (place_ != line_->second.begin()) {
+        if (place_ != queue_->second.begin()) {
             *place_ = std::move(wake);
             return;
         }

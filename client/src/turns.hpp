@@ -13,8 +13,8 @@ namespace idempotency {
 /// Has a queue for each key, in which requests wait until the earlier ones with that key have ended. Threads can share
 /// it.
 class Turns {
-    using Line = std::list<std::function<void()>>;  ///< a function to wake each request; the first request is running
-    using Lines = std::map<std::string, Line>;
+    using Queue = std::list<std::function<void()>>;  ///< a function to wake each request; the first request is running
+    using Queues = std::map<std::string, Queue>;
 
 public:
     /// A request's place in the queue of its key. The destructor leaves the queue, and wakes the next request if this
@@ -33,13 +33,13 @@ public:
 
     private:
         Turns& turns_;
-        Lines::iterator line_;
-        Line::iterator place_;
+        Queues::iterator queue_;
+        Queue::iterator place_;
     };
 
 private:
     std::mutex mutex_;
-    Lines lines_;
+    Queues queues_;
 };
 
 }  // namespace idempotency

@@ -8,13 +8,13 @@
 namespace idempotency {
 namespace {
 
-protocol::Values run_on_loan(ConnectionSource& connections, const protocol::Query& query) {
-    const Loan loan(connections);
-    make_ready(loan.connection, no_deadline);
-    if (PQtransactionStatus(loan.connection) == PQTRANS_INTRANS) {  // our COMMIT would include the open work
+protocol::Values run_on_borrowed_connection(ConnectionSource& connections, const protocol::Query& query) {
+    const Loan borrowed(connections);
+    make_ready(borrowed.connection, no_deadline);
+    if (PQtransactionStatus(borrowed.connection) == PQTRANS_INTRANS) {  // our COMMIT would include the open work
         throw ProgramError("the ConnectionSource has lent a connection that is in a transaction");
     }
-    Transaction transaction = Transaction::begin(loan.connection);
+    Transaction transaction = Transaction::begin(borrowed.connection);
     try {
         return first_row_of(TransactionAccess::state(transaction)
                                 ->execute_and_commit({query.sql, parameters_of(query.values, query.ends_with_bytes),
@@ -32,8 +32,8 @@ protocol::Values run_on_loan(ConnectionSource& connections, const protocol::Quer
 }  // namespace
 
 AtMostOnce::AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options)
-    : state_(
-          std::make_unique<State>(std::bind_front(run_on_loan, std::ref(connections)), /*is_binary=*/true, options)) {}
+    : state_(std::make_unique<State>(std::bind_front(run_on_borrowed_connection, std::ref(connections)),
+                                     /*is_binary=*/true, options)) {}
 
 AtMostOnce::AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options, ResponseOfException response_of)
     : AtMostOnce(connections, options) {

@@ -64,7 +64,7 @@ std::optional<Statement> Transaction::State::deferred_check(bool has_set_constra
     }
     if (!checks->are_installed()) {
         // The constraints cannot be checked, so the request must not commit even if the handler catches the exception.
-        session->request->is_doomed = true;
+        session->request->commit_forbidden = true;
         throw ProgramError(detail::deferred_checks_are_missing());
     }
     return Statement{has_set_constraints ? checks->every : checks->due, {}};

@@ -41,7 +41,7 @@ RequestTransaction::RequestTransaction(ConnectionSource& source)
     : source_(source), transaction_(TransactionAccess::without_connection()) {}
 
 PGconn* RequestTransaction::borrow(TimePoint deadline) {
-    PGconn* const connection = loan_.emplace(source_, deadline).connection;
+    PGconn* const connection = borrowed_.emplace(source_, deadline).connection;
     make_ready(connection, deadline);
     return connection;
 }
@@ -80,7 +80,7 @@ void RequestTransaction::give_back() noexcept {
     TransactionAccess::State without_connection;
     without_connection.borrow = std::move(state.borrow);
     state = std::move(without_connection);
-    loan_.reset();
+    borrowed_.reset();
 }
 
 void RequestTransaction::enter_handler(bool holds_key, std::vector<std::function<void()>>& hooks) {
@@ -104,7 +104,7 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     RequestScope& request = *session.request;
     // libpq learns whether the transaction has failed only from the last message of PostgreSQL's latest reply.
     read_end_of_reply(state.connection, state.deadline);
-    request.is_doomed |= request.savepoints.size() > state.level;
+    request.commit_forbidden |= request.savepoints.size() > state.level;
     seen.has_statement = activity() != activity_before_;
     seen.failure = transaction_.failure();
     if (!session.last_error.empty()) {

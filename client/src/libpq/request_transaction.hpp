@@ -49,7 +49,7 @@ private:
     [[nodiscard]] pg_conn* borrow(std::chrono::steady_clock::time_point deadline);
 
     ConnectionSource& source_;
-    std::optional<Loan> loan_;
+    std::optional<Loan> borrowed_;
     Transaction transaction_;
     unsigned activity_before_ = 0;
 };

@@ -34,7 +34,7 @@ void Transaction::State::release_savepoint() {
     const std::shared_ptr<RequestScope> request = outer->lock();
     if (request && request->savepoints.size() != level) {
         // A transaction inside of this one is still open, and RELEASE would commit its work too.
-        request->is_doomed = true;
+        request->commit_forbidden = true;
     }
     std::optional<Statement> check;
     try {
@@ -57,7 +57,7 @@ void Transaction::State::release_savepoint() {
         if (check && !session->deferred_checks) {
             // The error has shown that our cached SQL for deferred constraints is outdated. So the failure may not be
             // the handler's fault, and the handler's response to it must not commit.
-            request->is_doomed = true;
+            request->commit_forbidden = true;
         } else if (check && !stop) {
             look_for_outer_violation(*request, *check);
         }
@@ -91,7 +91,7 @@ void Transaction::State::roll_back_savepoint() noexcept {
     }
     const bool is_innermost = request->savepoints.size() == level;
     if (!is_innermost || request->savepoints.back().has_foreign_work) {
-        request->is_doomed = true;
+        request->commit_forbidden = true;
         return;
     }
     if (request->hooks != nullptr) {
@@ -103,10 +103,10 @@ void Transaction::State::roll_back_savepoint() noexcept {
         const std::string name = savepoint_name(level);
         const std::vector<Statement> undo{{"ROLLBACK TO " + name, {}}, {"RELEASE " + name, {}}};
         const Reply reply = run_pipeline(connection, undo, request->outermost->deadline);
-        request->is_doomed |= reply.end != Reply::End::complete || reply.error;
+        request->commit_forbidden |= reply.end != Reply::End::complete || reply.error;
         session->rollbacks.see_status(PQtransactionStatus(connection));
     } catch (const std::exception&) {
-        request->is_doomed = true;
+        request->commit_forbidden = true;
     }
 }
 

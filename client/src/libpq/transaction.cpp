@@ -54,9 +54,9 @@ Error transaction_has_ended() {
             "Throw an exception to roll back, and call commit() to commit."};
 }
 
-void make_ready(PGconn* lent, TimePoint deadline) {
-    if (!state_of(lent).request) {  // else its user is the handler that has called us
-        skip_unread_results(lent, deadline);
+void make_ready(PGconn* connection, TimePoint deadline) {
+    if (!state_of(connection).request) {  // else its user is the handler that has called us
+        skip_unread_results(connection, deadline);
     }
 }
 
@@ -135,13 +135,13 @@ std::optional<Error> Transaction::State::obstacle() const {
     if (request != nullptr && request->was_cut) {
         return transaction_has_ended();
     }
-    if (request != nullptr && request->is_doomed && !is_reachable(connection)) {
+    if (request != nullptr && request->commit_forbidden && !is_reachable(connection)) {
         return Error("08006", "connection lost: " + message_of(connection));
     }
     if (request != nullptr && request->violation) {
         return request->violation;
     }
-    if ((request != nullptr && request->is_doomed) || (is_own && session->rollbacks.losses() != losses_before)) {
+    if ((request != nullptr && request->commit_forbidden) || (is_own && session->rollbacks.losses() != losses_before)) {
         return work_was_lost();
     }
     if (request != nullptr && request->holds_key && status == PQTRANS_IDLE) {

@@ -144,7 +144,7 @@ struct RequestScope {
     std::vector<Savepoint> savepoints;  ///< the open ones, from the outside to the inside
     bool holds_key = false;             ///< a key is claimed, so no statement may run after the transaction ends
     bool was_ended = false;             ///< a statement such as ROLLBACK was queued
-    bool is_doomed = false;             ///< work was lost or could not be undone, so nothing may commit
+    bool commit_forbidden = false;      ///< work was lost or could not be undone, so nothing may commit
     bool has_inner_commit = false;      ///< an inner transaction was committed
     bool is_in_keyed_handler = false;   ///< a handler is running, between idempotency_open and idempotency_close
     bool has_advisory_lock = false;     ///< the handler has asked for a session-level advisory lock
@@ -167,7 +167,7 @@ struct RequestScope {
 
 /// Call it for a connection that you have just got from a ConnectionSource. It discards any results that the
 /// connection's previous user has left unread.
-void make_ready(PGconn* lent, TimePoint deadline);
+void make_ready(PGconn* connection, TimePoint deadline);
 
 /// 25P01, for a statement that would run outside of its transaction.
 [[nodiscard]] Error transaction_has_ended();
