@@ -369,6 +369,7 @@ TEST_F(OwnCommits, RequestWithoutAKeyGetsNoStatement) {
 TEST_F(OwnCommits, DriverForOneTransactionRefusesBeforeAnyWork) {
     EXPECT_EQ(another().start(), "respond 500");
     EXPECT_THAT(log.details, HasSubstr("atomic = false"));
+    EXPECT_THAT(log.details, HasSubstr("Use AtMostOnce"));
 }
 
 TEST_F(OwnCommits, StepsWinOverTheOptionAndContradictTheRule) {
