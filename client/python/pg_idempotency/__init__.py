@@ -35,7 +35,8 @@ Handler = TypeVar("Handler", bound=Callable[..., Any])
 def in_steps(handler: Handler) -> Handler:
     """A decorator for a handler that calls other services.
 
-    It runs without a transaction, and its steps have their own: request.idempotency.step.
+    The handler runs without a transaction. Each of its calls of request.idempotency.step() has a
+    transaction of its own.
     """
     setattr(handler, "in_steps", True)
     return handler

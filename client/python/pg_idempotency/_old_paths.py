@@ -1,7 +1,7 @@
-"""Keeps the imports of version 1.3 working, whose modules were all side by side.
+"""Keeps the imports of version 1.3 working, which had all modules at the top of the package.
 
-An old path reads and writes the attributes of today's module, so mock.patch() works too. Nothing is
-imported before somebody asks for it. The package itself never uses an old path.
+An old module path reads and writes the attributes of today's module, so mock.patch() works too. A
+module is imported only when somebody asks for it. The package itself never uses an old path.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Values in SQL that is sent without parameters."""
+"""Quotes a value as an SQL literal, for statements that are sent without parameters."""
 
 from __future__ import annotations
 

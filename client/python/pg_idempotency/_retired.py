@@ -1,4 +1,4 @@
-"""Names of version 1.3 that the package no longer uses. Only _old_paths.py leads here."""
+"""Names of version 1.3 that the package no longer uses. Only _old_paths.py imports them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""The app for INSTALLED_APPS of Django. With it, manage.py migrate installs or updates us.
+"""The Django app, with which manage.py migrate installs or updates pg_idempotency.
 
-A migration would run only once, and would have to change with each release. This runs before the
-migrations of other apps, so they can use the functions.
+The app listens to the signal pre_migrate and has no migration, because a migration runs only once
+and would have to change with each release. The signal comes before the migrations of other apps, so
+those migrations can use our SQL functions.
 """
 
 from __future__ import annotations

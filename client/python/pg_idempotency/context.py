@@ -11,34 +11,34 @@ _current = contextvars.ContextVar("idempotency", default=None)
 
 
 class _Exchange(Protocol):
-    """The part of exchange.py that a handler can reach. Idempotency describes each member."""
+    """The members of exchange.Exchange that the class Idempotency below calls and documents."""
 
     @property
     def attempt_number(self) -> int:
-        """For attempt."""
+        """Implements Idempotency.attempt."""
 
     @property
     def correlation_id(self) -> str:
-        """For correlation_id."""
+        """Implements Idempotency.correlation_id."""
 
     def derived_key(self, purpose: str) -> str:
-        """For key()."""
+        """Implements Idempotency.key()."""
 
     def step(self, name: str, function: Callable[[], object]) -> object:
-        """For step()."""
+        """Implements Idempotency.step()."""
 
     def note_secret(self) -> None:
-        """For one_time_secret()."""
+        """Implements Idempotency.one_time_secret()."""
 
     def add_hook(self, hook: Callable[[], object]) -> None:
-        """For on_commit()."""
+        """Implements Idempotency.on_commit()."""
 
     def mark_effect(self) -> object:
-        """For mark_effect()."""
+        """Implements Idempotency.mark_effect()."""
 
 
 class Idempotency:
-    """The part of a request that its handler can use."""
+    """The type of request.idempotency, which gives a handler hooks, steps and derived keys."""
 
     def __init__(self, exchange: _Exchange) -> None:
         self._exchange = exchange
@@ -50,44 +50,46 @@ class Idempotency:
 
     @property
     def correlation_id(self) -> str:
-        """The header Correlation-Id, or a new UUID. The log and the problem documents have it."""
+        """The header Correlation-Id, or a new UUID. It appears in the log and in our errors."""
         return self._exchange.correlation_id
 
     def key(self, purpose: str) -> str:
         """A key for a call to another service, such as key('charge') for a payment provider.
 
-        It is the same in every attempt and every retry of this request. Without an
-        Idempotency-Key it is a new one each time.
+        The result is the same in every attempt and every retry of this request. If the request has
+        no Idempotency-Key, each call returns a new random key.
         """
         return self._exchange.derived_key(purpose)
 
     def step(self, name: str, function: Callable[[], Any]) -> Any:
         """Runs a function in a transaction of its own, and returns its result, which must be JSON.
 
-        A retry gets the stored result. The handler needs the decorator in_steps. In a coroutine of
-        FastAPI, await the step. Its function can be a coroutine too.
+        In a retry, a step that has committed returns its stored result. The handler needs the
+        decorator in_steps. In a coroutine of FastAPI, await the step. The function can then be a
+        coroutine function too.
         """
         return self._exchange.step(name, function)
 
     def mark_effect(self) -> Any:
-        """With own commits, call it before an effect that the package cannot see, such as a charge.
+        """With own commits, call this before an effect that we cannot see, such as a charge.
 
-        A retry then never runs the handler again. If one has taken the key over, it raises the
-        error IK008 of the database. It does nothing without a key or in one transaction. In a
-        coroutine of FastAPI, await it.
+        A retry then never runs the handler again. If a retry has already taken the key over, this
+        method raises the database error IK008. The method does nothing if the request has no key,
+        or if the route runs in one transaction. In a coroutine of FastAPI, await the call.
         """
         return self._exchange.mark_effect()
 
     def one_time_secret(self) -> None:
-        """The response has a secret that is shown only once. A retry gets a 409 that says so."""
+        """Says that the response has a secret to be shown only once. A retry then gets a 409."""
         self._exchange.note_secret()
 
     def on_commit(self, function: Callable[[], object]) -> None:
         """Calls a function after the commit, for jobs and emails.
 
-        It never runs for an error, and never twice. After a crash it may not run at all. In a
-        step, it runs when that step commits. If a thread or a task adds it after the commit, it
-        starts at once.
+        The function is not called if the handler raises an exception or responds with an error, and
+        it is never called twice. After a crash it may not be called at all. A function that is
+        added in a step is called when that step commits. A function that a thread or a task adds
+        after the commit starts at once.
         """
         self._exchange.add_hook(function)
 

@@ -1,4 +1,4 @@
-"""Errors of the database, and the error for a request that cannot keep its promise."""
+"""Errors of the database, and Doomed, the error for a request that cannot commit."""
 
 from __future__ import annotations
 

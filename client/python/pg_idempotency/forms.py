@@ -16,7 +16,7 @@ from pg_idempotency._old_paths import keep_old_names
 
 FIELD = "idempotency_key"
 TYPES = (URLENCODED, MULTIPART)
-START = 2**20  # bytes of a form, in which we look for the field
+START = 2**20  # we look for the field in this many bytes at the start of a form
 LATE_FIELD = (
     f"got a large form whose {FIELD} has no effect, because it comes after a file. "
     "Write the hidden field before the files."
@@ -33,8 +33,8 @@ PAGE = """<!DOCTYPE html>
 <h1>{0}</h1>
 <p>{1}</p>
 </html>"""
-# The page for the code of each error. An application can put its own here, as a text or as an
-# object that becomes one, such as a lazy translation.
+# The HTML page that a browser gets, by the code of the refusal. An application can put its own
+# pages here, as strings or as objects that str() converts, such as lazy translations.
 pages: dict[str, object] = {
     "request_in_progress": PAGE.format(
         "Your request is still running", "Reload this page in a moment to see its result."
@@ -48,25 +48,29 @@ pages: dict[str, object] = {
 
 
 class OwnField(Exception):
-    """The field is the application's own, and the request has no other key. No handler has run."""
+    """The form's idempotency_key is not a key, but a field that the application uses itself.
+
+    Is raised before any handler has run, if the request has no other key. The adapter then handles
+    the request as a request without a key.
+    """
 
 
 class Markup(str):
-    """Templates do not escape it."""
+    """A string of HTML, which the templates of Django and Jinja insert without escaping it."""
 
     def __html__(self) -> str:
         return self
 
 
 def idempotency_field() -> Markup:
-    """A hidden field with a key of its own at each use, a UUID of version 7."""
+    """Returns the HTML of the hidden field. Each call puts a new key, a UUIDv7, into it."""
     key = uuid.UUID(bytes=(time.time_ns() // 10**6).to_bytes(6, "big") + uuid.uuid4().bytes[6:])
     value = f"{str(key)[:14]}7{str(key)[15:]}"
     return Markup(f'<input type="hidden" name="{FIELD}" value="{value}">')
 
 
 def is_by_script(headers: Mapping[str, str]) -> bool:
-    """Whether a script has sent a form. The mapping has to ignore the case of names."""
+    """Whether JavaScript has sent the form. headers has to ignore the case of names."""
     if "Sec-Fetch-Mode" in headers:  # browsers send it only to secure origins
         return headers["Sec-Fetch-Mode"] != "navigate"
     if "HX-Request" in headers or "X-Turbo-Request-Id" in headers:
@@ -77,7 +81,11 @@ def is_by_script(headers: Mapping[str, str]) -> bool:
 
 
 def may_be_own_field(values: Sequence[str]) -> bool:
-    """Whether the field has a value, and none is damaged or like those of idempotency_field()."""
+    """Whether a form's idempotency_key may be a field that the application uses itself.
+
+    That is possible if the field is not empty, and none of its values is a UUIDv7, as
+    idempotency_field() writes it, or has a control character, which suggests a damaged key.
+    """
     is_key = (UUID_7.fullmatch(value) or CONTROL_CHARACTER.search(value) for value in values)
     return any(values) and not any(is_key)
 
@@ -95,9 +103,10 @@ def keys_in(content_type: str, start: bytes, is_whole: bool) -> list[str]:
 def parts_of(
     texts: Iterable[tuple[str, str]], files: Iterable[tuple[str, str | None, str | None, BinaryIO]]
 ) -> bytes:
-    """Stands for the body of a form in the fingerprint of version 1.2. Empty if it has no parts.
+    """Returns the bytes that replace a form's body in the fingerprint of version 1.2.
 
-    A file has a field, a name, a type and a content, which is at its beginning afterwards.
+    The result is empty for a form without parts. Each file is a tuple of field name, file name,
+    media type and content. Afterwards each content is rewound to its start.
     """
     parts: list[object] = [list(text) for text in texts]
     for field, name, media_type, content in files:
@@ -106,7 +115,7 @@ def parts_of(
 
 
 def hash_of(content: BinaryIO) -> str:
-    """Reads a file in pieces, because it can be large."""
+    """Returns the SHA-256 of a file, and rewinds the file. It reads in pieces to save memory."""
     digest = hashlib.sha256()
     content.seek(0)
     for piece in iter(lambda: content.read(2**16), b""):

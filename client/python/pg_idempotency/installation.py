@@ -11,22 +11,26 @@ from pg_idempotency._old_paths import keep_old_names
 from pg_idempotency._quoting import literal
 
 SCHEMA = "idempotency"
-# Around these annotations, schema.sql has its transaction and its values for psql.
+# We run only the part of schema.sql between these two comments. Outside of them are BEGIN, COMMIT
+# and the settings for people who run the file with psql.
 BEGIN, END = "-- +pg_idempotency Begin", "-- +pg_idempotency End"
-# psycopg 2 has them in the language of the server. If that is not English, notices are shown too.
+# We hide PostgreSQL's messages with these severities. psycopg 2 reports a severity in PostgreSQL's
+# language, so if that language is not English, we show these messages as warnings too.
 LOWER_SEVERITIES = ("DEBUG", "LOG", "INFO", "NOTICE")
 
 
 def install(connection: Any, schema: str = SCHEMA) -> None:
     """Installs pg_idempotency through an SQLAlchemy Connection, such as op.get_bind().
 
-    It uses the extension if the server has it and the role may install it, and else the same
-    functions in PL/pgSQL. An existing installation is updated, and stays in its schema. It runs in
-    your transaction, or commits one of its own. A warning of the server becomes a RuntimeWarning.
-    On another database than PostgreSQL it does nothing, so the same migration can run on SQLite.
-    With alembic upgrade --sql, it adds one statement to the script.
+    It installs the extension if PostgreSQL has it and the role may install it, and otherwise the
+    same functions in PL/pgSQL. An existing installation is updated, and stays in its schema.
+
+    install() runs in your transaction, or commits a transaction of its own. A warning from
+    PostgreSQL becomes a RuntimeWarning. On another database it does nothing, so the same migration
+    can run on SQLite. With alembic upgrade --sql, it adds one statement to the script.
     """
-    if type(connection).__name__ == "MockConnection":  # it only prints the statements
+    if type(connection).__name__ == "MockConnection":
+        # With alembic upgrade --sql, the connection prints statements and does not run them.
         if connection.dialect.name == "postgresql":
             connection.execute(_verbatim(_as_one_statement(script(schema))))
         return
@@ -42,13 +46,16 @@ def install(connection: Any, schema: str = SCHEMA) -> None:
         if connection.dialect.driver == "asyncpg":
             _run_with_asyncpg(connection, script(schema))
         else:
-            # An error of SQLAlchemy would have all of the script in its message.
+            # We use the driver's cursor, because an SQLAlchemy error would quote the whole script.
             with contextlib.closing(connection.connection.cursor()) as cursor:
                 cursor.execute(script(schema))
 
 
 def script(schema: str) -> str:
-    """Send it as one text without parameters. It is then atomic, even in autocommit mode."""
+    """Returns the SQL that installs or updates pg_idempotency.
+
+    Send the SQL as one string without parameters. It is then atomic, even in autocommit mode.
+    """
     text = (pkgutil.get_data("pg_idempotency", "schema.sql") or b"").decode()
     return (
         f"SET LOCAL idempotency_migrate.new_schema = {literal(schema)};\n"
@@ -59,9 +66,9 @@ def script(schema: str) -> str:
 
 @contextlib.contextmanager
 def showing_warnings(native: Any) -> Iterator[None]:
-    """Shows the warnings of the server on a connection of psycopg or asyncpg, which drop them.
+    """Shows PostgreSQL's warnings on a connection of psycopg or asyncpg, which would drop them.
 
-    They become warnings of Python, because the usual env.py of Alembic turns our logger off.
+    They become Python warnings, because the usual env.py of Alembic turns our logger off.
     """
     texts: list[str] = []
 
@@ -92,12 +99,18 @@ def showing_warnings(native: Any) -> Iterator[None]:
 
 
 def _as_one_statement(statements: str) -> str:
-    """psql sends each statement by itself, and the script of Alembic may have no transaction."""
+    """Wraps the statements in one DO block, so that they run atomically.
+
+    psql sends each statement by itself, and the script that Alembic prints may have no transaction.
+    """
     return f"DO $idempotency$ BEGIN EXECUTE $install$\n{statements}$install$; END $idempotency$"
 
 
 def _verbatim(statement: str) -> object:
-    """text() would take a colon for a parameter, and double each percent sign."""
+    """Returns an SQLAlchemy statement whose SQL is exactly the given string.
+
+    text() is no use here, because it takes a colon for a parameter and doubles each percent sign.
+    """
     from sqlalchemy.ext.compiler import compiles
     from sqlalchemy.schema import DDLElement
 
@@ -109,8 +122,12 @@ def _verbatim(statement: str) -> object:
 
 
 def _run_with_asyncpg(connection: Any, statements: str) -> None:
-    """SQLAlchemy prepares each text for asyncpg, so only the driver can send several statements."""
-    from sqlalchemy.util import await_only  # a project of Django does not have it
+    """Sends the statements directly through asyncpg.
+
+    SQLAlchemy would prepare the string, and a prepared statement cannot hold several statements.
+    """
+    # The import is local, because a Django project may not have SQLAlchemy.
+    from sqlalchemy.util import await_only
 
     connection.exec_driver_sql("SELECT 1")  # SQLAlchemy sends BEGIN with the first statement
     await_only(connection.connection.driver_connection.execute(statements))

@@ -1,1 +1,1 @@
-"""Django sends the signal pre_migrate only to apps that have this module."""
+"""Empty on purpose: apps.py needs pre_migrate, which Django sends only to apps with models.py."""

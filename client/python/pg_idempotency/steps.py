@@ -16,17 +16,17 @@ from pg_idempotency.log import RequestLog
 from pg_idempotency.store import Facts, Members
 from pg_idempotency.transaction import State
 
-# The step that the caller is in, and the Steps that it belongs to.
+# The Steps object and the attempt of the step that the current code runs in, or None.
 _running: contextvars.ContextVar[tuple[object, Attempt[bytes]] | None]
 _running = contextvars.ContextVar("step", default=None)
 
 
 class Stopped(Exception):
-    """A step could not run. The client gets the response that says why, even if you catch this."""
+    """A step could not run. The client gets our error response, even if you catch this."""
 
 
 class Steps(Generic[R]):
-    """The steps of one request. Between them its handler has no transaction."""
+    """The steps of one request. Between two steps, the handler has no transaction."""
 
     def __init__(self, handling: Handling[R], request: Members) -> None:
         self._handling = handling
@@ -34,13 +34,18 @@ class Steps(Generic[R]):
         self._log = handling.log
         self._request = request
         self._names: set[str] = set()
-        self._has_effect = False  # a step has committed, now or for an earlier retry
+        # Whether a step has committed, in this request or in an earlier request with the same key.
+        self._has_effect = False
         self._doom: Doomed | None = None
         self.has_begun = False  # the key was free, so the handler has started
         self.refusal: OwnResponse | None = None
 
     async def run_handler(self, handler: Handler[R]) -> Outcome[HandlerResponse[R]] | OwnResponse:
-        """Returns a response if the handler was stopped, so that there is nothing to store."""
+        """Runs the handler if the key is free, stores its response, and returns the outcome.
+
+        If a step could not run, or an exception leaves the result in doubt, nothing is stored, and
+        the method returns our own error response instead.
+        """
         asked = await self._transaction_of_request().ask()
         if asked.ending is not Ending.FREE:
             return asked
@@ -62,7 +67,10 @@ class Steps(Generic[R]):
         return await self._store(response)
 
     def _running_attempt(self) -> Attempt[bytes] | None:
-        """The attempt of the caller's step. A task can outlive the step that started it."""
+        """The attempt of the step that the caller runs in, or None if no such step is running.
+
+        A task can outlive the step that started it, so we also check the step's transaction.
+        """
         running = _running.get()
         if running is None or running[0] is not self:
             return None
@@ -94,7 +102,9 @@ class Steps(Generic[R]):
         try:
             outcome = await transaction.run(operation)
             result = await self._result_of(outcome, runner, log)
-            if self._database.has_lost_session:  # with the reply to its COMMIT
+            if self._database.has_lost_session:
+                # The connection broke while we waited for the reply to the step's COMMIT. The step
+                # has its result, but the handler must not go on with a new connection.
                 raise Unavailable(LOST_SESSION)
             return result
         except Unavailable as error:
@@ -110,7 +120,7 @@ class Steps(Generic[R]):
             self._release_connection()
 
     async def _store(self, response: HandlerResponse[R]) -> Outcome[HandlerResponse[R]]:
-        """The response has a transaction of its own."""
+        """Stores the handler's response, in a separate transaction after the last step."""
         outside = self._handling.attempt
 
         async def operation(attempt: Attempt[HandlerResponse[R]]) -> Facts:
@@ -124,12 +134,15 @@ class Steps(Generic[R]):
         return KeyedTransaction(self._database, self._handling.runner, self._log, self._request)
 
     def _release_connection(self) -> None:
-        """The handler must hold none while it waits for another service."""
+        """Gives the thread's connection back, because the handler may wait for another service."""
         if self._database.has_connection_per_thread:
             self._database.release_connection()
 
     def _admit(self, name: str) -> None:
-        """Raises an error if a step must not run. The handler may have caught an earlier one."""
+        """Raises an error if a step must not run.
+
+        That includes the error of an earlier step, because the handler may have caught it.
+        """
         if self.refusal is not None:
             raise Stopped(f"The step {name} does not run, because an earlier one could not.")
         if name in self._names and self._doom is None:
@@ -151,7 +164,9 @@ class Steps(Generic[R]):
         if not outcome.has_committed:
             log.report("replayed", reply.status)
         elif outer is not None and self._database.has_connection_per_thread:
-            attempt.hooks.move_to(outer.hooks)  # this step was a savepoint of the outer one
+            # This step was only a savepoint in the enclosing step, so its hooks wait until the
+            # enclosing step commits.
+            attempt.hooks.move_to(outer.hooks)
         else:
             await attempt.hooks.run(runner, log)
         return json.loads(reply.body or attempt.result or b"null")
@@ -162,5 +177,9 @@ class Steps(Generic[R]):
 
 
 def _ends_retries(status: int) -> bool:
-    """An exception in steps must not, because the other service may have acted."""
+    """Whether a client stops retrying after this status.
+
+    An exception of a handler in steps must not lead to such a status, because the service that the
+    handler has called may have acted.
+    """
     return status < 500 and status not in (401, 429)

@@ -1,1 +1,1 @@
-"""The parts of django.py, fastapi.py, flask.py and sqlalchemy.py."""
+"""The private helpers of django.py, fastapi.py, flask.py and sqlalchemy.py."""

@@ -1,4 +1,4 @@
-"""Bodies of requests and responses in Starlette, which are streams of ASGI messages."""
+"""Reads and sends the bodies of Starlette's requests and responses, as ASGI messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the hidden field and the body of a request of Django, and leaves both to the view."""
+"""Reads the hidden key field and the body of a Django request. The view can still read both."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The authentication of Django REST framework, before its view runs.
+"""Runs the authentication of Django REST framework before the view, to find the key's user.
 
-A credential may be valid only once, and each wrong password counts, so the view gets our outcome.
-It authenticates again only where that could give another result.
+A credential may be valid only once, and each wrong password may be counted, so the view reuses our
+result. The view authenticates again only where that could give another result.
 """
 
 from __future__ import annotations

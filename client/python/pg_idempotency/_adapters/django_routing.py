@@ -1,4 +1,4 @@
-"""Finds the view of a request before Django does, and spares Django a search of its own."""
+"""Finds the view of a request before Django does, and lets Django reuse that result."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Cancels an application of FastAPI in the same way as its request was cancelled.
+"""Passes the cancellation of a request on to a FastAPI application, through AnyIO or asyncio.
 
-A cancellation of AnyIO waits for threads and for shielded code, such as the end of a dependency.
-Task.cancel() interrupts such code, and before AnyIO 4.17 leaves a thread behind. So it must not
-take the place of AnyIO's cancellation.
+A cancellation by AnyIO waits for threads and for shielded code, such as the end of a dependency.
+Task.cancel() interrupts such code, and before AnyIO 4.17 leaves a thread behind. So we must not use
+Task.cancel() for a request that AnyIO has cancelled.
 """
 
 from __future__ import annotations

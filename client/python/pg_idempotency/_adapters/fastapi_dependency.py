@@ -1,4 +1,4 @@
-"""A principal or a tenant that comes from Depends(). It is solved before the key is claimed."""
+"""Gets a principal, a guest or a tenant from FastAPI's Depends(), before the key is claimed."""
 
 from __future__ import annotations
 

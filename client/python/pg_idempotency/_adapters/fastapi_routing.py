@@ -1,8 +1,9 @@
-"""Wraps each route of an application of FastAPI, when a request first reaches it.
+"""Wraps each route of a FastAPI application when a request first reaches that route.
 
-FastAPI has no hook for the routes of included routers, and versions differ in when they copy them.
-All of them call APIRoute.handle, so we replace that. It differs only for requests that have passed
-our middleware, and no route changes, because another application can include it too.
+FastAPI has no hook for the routes of included routers, and its versions copy those routes at
+different times. All versions call APIRoute.handle, so we replace that method. The replacement acts
+only on requests that have passed our middleware. We change no route object, because another
+application can include the same route.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""With own commits, lets dependencies that yield end after the response, as without a key."""
+"""With own commits, lets FastAPI's dependencies that yield end after the response is sent.
+
+That is when they end in a request without a key.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Names the writes with a key that succeed in an application of FastAPI without meeting us.
+"""Warns of writes with a key that succeed in a FastAPI application without reaching this package.
 
-Only the call of the application sees them all, also those that a middleware answers. It watches an
-application that has protect(), or a route with our route class, and leaves others alone.
+We wrap FastAPI.__call__, because only that method sees every request, including a request that a
+middleware answers. We warn only for applications that use protect() or our route class.
 """
 
 from __future__ import annotations
@@ -23,21 +23,23 @@ from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Rules
 
-# In the scope. It is an object, so that a middleware's copy of the scope shares it.
+# The entry of the ASGI scope that holds the request's Visit. A Visit is a mutable object, so a
+# middleware's copy of the scope shares it.
 VISIT = "pg_idempotency.visit"
-WATCH = "idempotency_watch"  # an attribute of a protected application, and of our route class
-LAYERS_MAX = 20  # of middleware around a mounted application
+# The attribute that holds the Watch, on an application after protect() and on our route class.
+WATCH = "idempotency_watch"
+LAYERS_MAX = 20  # how many layers of middleware we unwrap to find a mounted application
 BY_MIDDLEWARE = ANSWERED_EARLY.format(
     cause_and_remedy="A middleware has responded. If it writes, move that work into a FastAPI "
     "route."
 )
 
-_headers: set[bytes] = set()  # that can carry a key
+_headers: set[bytes] = set()  # the names of all headers that can carry a key
 
 
 @dataclasses.dataclass(frozen=True)
 class Watch:
-    """What one call of protect() or idempotency() wants to hear of."""
+    """The options of one call of protect() or idempotency() that the warnings need."""
 
     header: str
     rules_of: Callable[[Request], Awaitable[Rules]]
@@ -45,11 +47,12 @@ class Watch:
 
 
 class Visit:
-    """A write with a key on its way through the applications, which can be mounted."""
+    """Follows one write with a key through an application and the applications mounted in it."""
 
     def __init__(self) -> None:
         self.has_arrived = False
-        self._entered: list[tuple[FastAPI, Scope]] = []  # each with the scope that it got
+        # The applications that the request has entered, each with the scope that it received.
+        self._entered: list[tuple[FastAPI, Scope]] = []
 
     def enter(self, app: FastAPI, scope: Scope) -> None:
         root_path = app.root_path or scope.get("root_path", "")
@@ -57,7 +60,7 @@ class Visit:
 
     async def warn(self, parameters: dict[str, Any], is_by_middleware: bool) -> None:
         watches = [
-            (watch, Request(scope))  # without its body, which is gone
+            (watch, Request(scope))  # this Request has no body, which is gone by now
             for app, scope in self._entered
             for watch in _watches_of(app)
             if watch.header in Request(scope).headers
@@ -70,14 +73,14 @@ class Visit:
 
 
 def watch_in(owner: object, watch: Watch) -> None:
-    """The owner is an application, or a route class."""
+    """Turns the warnings on for an owner, which is an application or a route class."""
     setattr(owner, WATCH, watch)
     _headers.add(watch.header.lower().encode())
     _replace_call()
 
 
 def note_arrival(scope: Scope) -> None:
-    """The request has reached the package, maybe in a mounted application."""
+    """Records that the request has reached this package, maybe in a mounted application."""
     if VISIT in scope:
         scope[VISIT].has_arrived = True
 
@@ -90,7 +93,11 @@ def _watches_of(app: FastAPI) -> list[Watch]:
 
 
 def _routes_in(routes: Iterable[Any]) -> Iterator[object]:
-    """Older versions of FastAPI copy the routes of an included router, and newer ones list them."""
+    """Yields all routes, including those of mounted applications and included routers.
+
+    Older versions of FastAPI copy the routes of an included router. Newer versions list them in
+    iter_route_contexts().
+    """
     for one in getattr(fastapi.routing, "iter_route_contexts", iter)(routes):
         route = getattr(one, "original_route", one)
         yield route
@@ -103,7 +110,7 @@ def _is_write_with_key(scope: Scope) -> bool:
     return any(name.lower() in _headers for name, _ in scope.get("headers", ()))
 
 
-@functools.lru_cache(maxsize=None)  # once
+@functools.lru_cache(maxsize=None)  # so that we wrap the method only once
 def _replace_call() -> None:
     original = FastAPI.__call__
 
@@ -120,14 +127,18 @@ def _replace_call() -> None:
 
 
 def _has_reached_endpoint(scope: Scope) -> bool:
-    """A mounted application is the endpoint until it has chosen one of its own routes."""
+    """Whether routing has found the request's endpoint. If not, a middleware has responded.
+
+    A mounted application does not count. It is scope["endpoint"] until it has chosen a route.
+    """
     layer = scope.get("endpoint")
     if layer is None:
         return False
     for _ in range(LAYERS_MAX):
         if isinstance(layer, (Starlette, Router)):
             return False
-        layer = getattr(layer, "app", None)  # a middleware keeps the application that it wraps here
+        # A middleware keeps the application that it wraps in its attribute app.
+        layer = getattr(layer, "app", None)
     return True
 
 
@@ -136,6 +147,7 @@ async def _send_and_warn(scope: Scope, send: Send, message: Message) -> None:
     if message["type"] == "http.response.start" and not visit.has_arrived:
         status, is_by_middleware = message["status"], not _has_reached_endpoint(scope)
         if is_clear_success(status) or (status in (301, 302) and not is_by_middleware):
-            with contextlib.suppress(Exception):  # the function routes() may need the body
+            # The application's routes() may raise an exception, because the body is gone.
+            with contextlib.suppress(Exception):
                 await visit.warn(scope.get("path_params", {}), is_by_middleware)
     await send(message)

@@ -1,7 +1,7 @@
-"""Reads the hidden field and the body of a request of Flask, and leaves both to the view.
+"""Reads the hidden key field and the body of a Flask request. The view can still read both.
 
-The first use of request.stream or request.form fixes their limits, which a view may still want to
-set. So we read the input of the server, put its bytes back, and parse a copy of the request.
+The first use of request.stream or request.form fixes their size limits, which a view may still want
+to set. So we read the WSGI input, put its bytes back, and parse a copy of the request.
 """
 
 from __future__ import annotations

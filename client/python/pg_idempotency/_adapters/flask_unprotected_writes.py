@@ -1,4 +1,4 @@
-"""Names the writes with a key that succeed in an application of Flask without reaching a view."""
+"""Warns of writes with a key that succeed in a Flask application without reaching a view."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
 
-# In the environ. It is an object, so that a middleware's copy of the environ shares it.
+# The entry of the WSGI environ that says whether the request has reached this package. Its value is
+# a mutable object, so that a middleware's copy of the environ shares it.
 VISIT = "pg_idempotency.visit"
 NO_VIEW = NEVER_MET.format(
     cause_and_remedy="A before_request function, an error handler, a WSGI middleware or a mounted "
@@ -30,13 +31,13 @@ StartResponse = Callable[..., Any]
 
 
 def note_arrival(environ: dict[str, Any]) -> None:
-    """The request has reached the package, maybe in a mounted application."""
+    """Records that the request has reached this package, maybe in a mounted application."""
     if VISIT in environ:
         environ[VISIT].has_arrived = True
 
 
 class Misses:
-    """Warns of the writes with a key that reach no view of one application."""
+    """Watches the responses of one application for writes with a key that reached no view."""
 
     def __init__(self, app: flask.Flask, routes: Routes, header: str) -> None:
         self._app = app
@@ -44,16 +45,18 @@ class Misses:
         self._variable = wsgi_input.variable_of(header)
 
     def watching(self, environ: dict[str, Any], start_response: StartResponse) -> StartResponse:
-        """Returns the start_response for a request. Only a write with a key gets another one."""
+        """Returns start_response, wrapped with our check if the request is a write with a key."""
         if self._variable not in environ or environ["REQUEST_METHOD"].upper() in SAFE_METHODS:
             return start_response
         visit = environ.setdefault(VISIT, types.SimpleNamespace(has_arrived=False))
-        as_received = dict(environ)  # a middleware that mounts applications changes the path
+        # Copy the environ, because a middleware that mounts applications changes the path in it.
+        as_received = dict(environ)
 
         def start(status: str, *arguments: Any, **options: Any) -> Any:
             if not visit.has_arrived and is_clear_success(int(status[:3])):
-                visit.has_arrived = True  # so an outer application does not name it again
-                with contextlib.suppress(Exception):  # the function routes() may need a view
+                visit.has_arrived = True  # so that an enclosing application does not warn again
+                # The application's routes() may raise an exception for a request without a view.
+                with contextlib.suppress(Exception):
                     self._warn(as_received)
             return start_response(status, *arguments, **options)
 
@@ -68,7 +71,10 @@ class Misses:
             name.warn_once(BEFORE_VIEW if self._has_view(request) else NO_VIEW)
 
     def _has_view(self, request: flask.Request) -> bool:
-        """If a WSGI middleware has responded, Flask has not looked for the view."""
+        """Whether the request's URL belongs to a view.
+
+        If a WSGI middleware has responded, Flask has not matched the URL, so we match it here.
+        """
         if request.url_rule is not None:
             return True
         urls = self._app.create_url_adapter(request)

@@ -1,6 +1,7 @@
-"""Lends the connection of a request to SQLAlchemy, which sees one more connection of the driver.
+"""Lets SQLAlchemy use the request's connection, through objects that imitate a driver connection.
 
-SQLAlchemy puts an ordinary Connection on top, so sessions and inspectors behave as always.
+Each of these objects turns its transactions into savepoints. SQLAlchemy puts an ordinary Connection
+on top of it, so sessions and inspectors behave as always.
 """
 
 from __future__ import annotations

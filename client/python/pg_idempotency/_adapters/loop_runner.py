@@ -1,4 +1,4 @@
-"""The runner for an event loop. Blocking code runs in a greenlet of SQLAlchemy, or in a thread."""
+"""The Runner for an event loop. It runs blocking code in SQLAlchemy's greenlet or in a thread."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Threads for FastAPI with an engine that is not asynchronous.
+"""Limits how many FastAPI requests use worker threads, if the engine is synchronous.
 
-A request keeps its connection between threads. If all threads waited for a connection, the
-requests that have one could not go on. So requests wait before they begin, and never to end.
+A request keeps its connection while it waits for its next thread. If all threads were waiting for a
+connection, the requests that have a connection could not go on. So a request may have to wait
+before it begins, but it never waits for the thread that ends its transaction.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Notices a body that breaks off. A WSGI server such as gunicorn ends it without an error.
+"""Notices a request body that breaks off, which a WSGI server such as gunicorn does not report.
 
-The bytes are counted where they enter the framework, because a parser may not keep them, and a
+We count the bytes where they enter the framework, because a parser may not keep them, and a
 middleware may replace them.
 """
 

@@ -1,1 +1,1 @@
-"""The parts of exchange.py and steps.py. They know no driver and no web framework."""
+"""The private helpers of exchange.py and steps.py. They know no driver and no web framework."""

@@ -1,4 +1,7 @@
-"""The options whose released defaults can harm an application, and the warnings about them."""
+"""Warns if the options atomic or transaction_without_key are left at their default.
+
+That default, True, can harm an application, but released programs rely on it.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The steps of a handler on an excluded route. Each is a transaction, and nothing is stored.
+"""Runs the steps of a handler on an excluded route. Each is a transaction, and nothing is stored.
 
-They call none of our functions, so the rule exclude also helps if those are missing or forbidden.
+These steps call none of our SQL functions, so the rule exclude also helps if the functions are
+missing or the role may not call them.
 """
 
 from __future__ import annotations

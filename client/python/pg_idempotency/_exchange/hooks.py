@@ -1,4 +1,4 @@
-"""The functions of on_commit(), from the call that adds one until it has run or is dropped."""
+"""Keeps the functions that a handler passes to on_commit(), until they are run or dropped."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests and responses without any web framework, and the facts that the server gets of them."""
+"""Framework-neutral requests and responses, and the arguments that describe them to PostgreSQL."""
 
 from __future__ import annotations
 

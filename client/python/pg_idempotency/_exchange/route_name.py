@@ -1,4 +1,4 @@
-"""The name of a route in the log. It is a pattern, so that it can be copied into a rule."""
+"""The name of a route in the log, as a pattern that can be copied into the option routes."""
 
 from __future__ import annotations
 

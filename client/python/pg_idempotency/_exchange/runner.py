@@ -1,6 +1,7 @@
-"""How the core waits. It is written as coroutines, and a runner does all of its waiting.
+"""The Runner, which does all waiting for exchange.py, so the same code can block or be awaited.
 
-This runner blocks, so none of these coroutines ever suspends. FastAPI has one for an event loop.
+exchange.py and its helpers are written as coroutines. The Runner in this module blocks, so those
+coroutines never suspend. FastAPI uses _adapters/loop_runner.py, which waits on an event loop.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Concurrent retries of a request that runs in this process wait here, without a connection."""
+"""The queue in which a retry waits while a request with the same key runs in this process.
+
+A retry that waits here needs no database connection. To have the turn means to be first in line.
+"""
 
 from __future__ import annotations
 

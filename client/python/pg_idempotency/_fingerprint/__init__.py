@@ -1,1 +1,1 @@
-"""The parts of fingerprint.py and forms.py, which keep and read the body of a request."""
+"""The private helpers of fingerprint.py and forms.py, which keep and read a request's body."""

@@ -1,6 +1,6 @@
 """The body of a keyed request, with its media type, its encoding and its limits.
 
-A long one is kept in a temporary file, and read in pieces.
+A long body is kept in a temporary file, and read in pieces.
 """
 
 from __future__ import annotations

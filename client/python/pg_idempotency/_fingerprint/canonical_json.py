@@ -1,4 +1,4 @@
-"""Canonical JSON (RFC 8785). It needs no recursion, since a body can have 1,000 nested levels."""
+"""Canonical JSON (RFC 8785). It does not rely on recursion, as a body can nest 1,000 levels."""
 
 from __future__ import annotations
 

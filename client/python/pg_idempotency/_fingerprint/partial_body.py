@@ -1,4 +1,4 @@
-"""Notices that earlier code has taken a part of a body, which the fingerprint then lacks."""
+"""Notices if earlier code has consumed a part of a body, so that the fingerprint lacks it."""
 
 from __future__ import annotations
 

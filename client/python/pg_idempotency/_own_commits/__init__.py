@@ -1,4 +1,5 @@
-"""The rule atomic: False. The handler keeps its commits, and the first write marks the key.
+"""Runs routes with atomic: False. The handler keeps its commits, and its first write marks the key.
 
-exchange.py claims and closes the key, and watcher.py marks it. docs/protocol.md has the rules.
+exchange.py claims the key and stores the response, and watcher.py marks the key. docs/protocol.md
+has the rules.
 """

@@ -1,4 +1,4 @@
-"""Code that takes the connection of the driver can write where no watcher sees it."""
+"""Marks the key before code uses the driver's connection directly, where we see no statements."""
 
 from __future__ import annotations
 

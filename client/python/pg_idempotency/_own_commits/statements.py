@@ -1,4 +1,4 @@
-"""Chooses how the mark gets into the commit of a statement of the handler."""
+"""Chooses how to mark the key for a handler's statement: with its commit, before it, or not."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Reads a streamed response for the store. If that fails, the client still gets what it would."""
+"""Reads a streamed response in order to store it.
+
+If the stream is too long or fails, the client still gets what it would get without a key.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells the operator of a request whose retries are refused until a person has looked at it."""
+"""Logs a request with an unknown outcome, whose retries are refused until an operator steps in."""
 
 from __future__ import annotations
 

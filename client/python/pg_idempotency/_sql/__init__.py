@@ -1,1 +1,1 @@
-"""The SQL of a handler and the connections of drivers, which both guarantees need."""
+"""Reads a handler's SQL and wraps the drivers' connections, for one transaction and own commits."""

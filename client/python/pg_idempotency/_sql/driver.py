@@ -1,6 +1,6 @@
-"""The connection of a request through the DB-API and the public interface of its driver.
+"""Uses the connection of a request through the DB-API and the public interface of its driver.
 
-Driver sends our statements. LentCursor shows us those of a handler before they run.
+Driver sends our own statements. LentCursor shows us a handler's statements before they run.
 """
 
 from __future__ import annotations

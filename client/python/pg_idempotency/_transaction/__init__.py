@@ -1,1 +1,1 @@
-"""The parts of transaction.py, which make one connection serve all transactions of a handler."""
+"""The private helpers of transaction.py. They run a handler's transactions on one connection."""

@@ -1,4 +1,4 @@
-"""The advisory locks that a handler releases before the request has committed."""
+"""Holds the advisory locks that a handler releases, until the request has committed."""
 
 from __future__ import annotations
 

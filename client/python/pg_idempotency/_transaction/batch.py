@@ -1,6 +1,6 @@
-"""Sends our statements in the round trip of a statement of the handler, where it cannot notice.
+"""Sends our statements in the round trip of a handler's statement, if the handler cannot notice.
 
-asyncpg has no way to do that. With psycopg 2 it is only safe for a read.
+asyncpg has no way to do that. With psycopg 2 it is only safe if the handler's statement is a read.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Guards the statements of a handler, so that each transaction seems to have its own connection.
+"""Runs a handler's transactions as savepoints, so that each seems to have its own connection.
 
-Where that is impossible, it dooms the request. Nothing else uses the savepoints.
+If savepoints cannot give the result that separate connections would give, the guard records an
+error, and the request cannot commit. Only this module sets and ends our savepoints.
 """
 
 from __future__ import annotations
@@ -19,9 +20,12 @@ from pg_idempotency.failure import DatabaseFailure, Doomed, sqlstate_of
 from pg_idempotency.retry import CONFLICTS
 from pg_idempotency.store import Checks
 
-# After 64 savepoints that have written, other sessions of the server slow down.
+# Once a transaction has more than 64 savepoints that have written, PostgreSQL's other sessions slow
+# down. So only this many writes in autocommit mode get a savepoint of their own.
 PROTECTED_WRITES = 50
-CACHED_COMMITS = 62  # the claim of the key and the outermost savepoint are two of those 64
+# How many of the handler's transactions can write before PostgreSQL's cache of 64 savepoints
+# overflows. The claim of the key and our outermost savepoint take the other two places.
+CACHED_COMMITS = 62
 IN_FAILED_TRANSACTION = "25P02"
 NO_SUCH_CURSOR = "34000"
 NOT_IN_A_TRANSACTION = ("25001", "2D000")
@@ -63,12 +67,16 @@ OWN_COMMITS = "Or give the route the rule atomic: False, and the handler keeps i
 
 
 def unservable(reason: str) -> Doomed:
-    """The error for a handler that one transaction cannot serve."""
+    """Returns the error for a handler that cannot run in the one transaction of its request."""
     return Doomed(f"{reason} {OWN_COMMITS}")
 
 
 class Guard:
-    """The caller ensures that only one method runs at a time."""
+    """Sees each statement, commit and rollback of one attempt.
+
+    A Work is one transaction of the handler. The caller has to ensure that only one method runs at
+    a time.
+    """
 
     def __init__(self, driver: Driver, prefix: str) -> None:
         self.driver = driver
@@ -77,20 +85,23 @@ class Guard:
         self._constraints = DeferredConstraints(driver)
         self._settings = LocalSettings(driver)
         self._open_works: list[Work] = []
-        self.failures: list[DatabaseFailure] = []  # of the handler's statements, caught or not
+        # The errors of the handler's statements, including the errors that the handler has caught.
+        self.failures: list[DatabaseFailure] = []
         self.doom: Doomed | None = None
-        self._doom_of_success: Doomed | None = None  # an error response can still be sent
+        # An error that forbids only a successful response. The handler's error response can still
+        # be sent, because it rolls back all writes anyway.
+        self._doom_of_success: Doomed | None = None
         self._committed_writes: list[Writes] = []
         self._needs_exact_writes = False
         self._single_writes = 0
-        self._writing_savepoints = 0  # whose transactions have committed
+        self._writing_savepoints = 0  # the handler's committed transactions that have written
         self._has_shared = False  # whether two transactions have been open at the same time
 
     def expect_deferrable_constraints(self, may_exist: bool, checks: Checks | None) -> None:
         self._constraints.expect(may_exist, checks)
 
     def enclose_handler(self) -> None:
-        """Sets the outermost savepoint now, and not with the first statement."""
+        """Sets the outermost savepoint now, and not only with the handler's first statement."""
         self._savepoints.enter(None)
 
     def begin(self) -> Work:
@@ -99,16 +110,19 @@ class Guard:
         return self._open_works[-1]
 
     def expect_unseen_statements(self, work: Work) -> None:
-        """The handler can reach the driver, so its savepoint has to be there now."""
+        """Sets a transaction's savepoint now, because the handler may use the driver directly."""
         with self.noting_failures():
             self._enter(work, None)
 
     def is_ready_for(self, work: Work) -> bool:
-        """Whether a transaction can run a statement without one of ours before it."""
+        """Whether a transaction's savepoint is the innermost one, so we need not send anything."""
         return self._savepoints.is_innermost(work)
 
     def expect_unseen_statements_in_ready(self, work: Work) -> None:
-        """For a caller that can send nothing. It has asked is_ready_for()."""
+        """Like expect_unseen_statements(), for a caller that cannot send a statement.
+
+        The caller has to check is_ready_for() first.
+        """
         work.uses_driver = True
         work.writes = either_writes(work.writes, Writes.MAYBE)
         self._savepoints.note_writes(Writes.YES)
@@ -121,14 +135,15 @@ class Guard:
         with self.noting_failures():
             self._enter(work, text, batch if self._can_batch(work, text) else None)
             try:
-                # A statement that fails has written nothing, so only its success makes it certain.
+                # A statement that fails writes nothing, so a write is only MAYBE until it succeeds.
                 expected = Writes.NO if text.writes is Writes.NO else Writes.MAYBE
                 self._savepoints.note_writes(expected)
                 self._locks.before(text.sql)
                 yield self._substitute_for(text)
             except BaseException as error:
                 self._check_cause(work, error)
-                # A handler that stops reading a stream has not interrupted the driver.
+                # GeneratorExit means that the handler has stopped reading a stream of rows. Unlike
+                # a cancellation, that does not interrupt the driver in the middle of a statement.
                 is_interrupted = not isinstance(error, (Exception, GeneratorExit))
                 if is_interrupted or self.driver.has_failed():
                     self._savepoints.note_failure(work, text)
@@ -169,18 +184,21 @@ class Guard:
         self.commit(work, is_checked)
 
     def note_outside_of_transaction(self, text: Text) -> None:
-        """Call this after such a statement. If it only sets something, the request keeps that."""
+        """Call this after a statement that the handler ran outside of a transaction.
+
+        If the statement only changes settings, as SET LOCAL does, they last for the whole request.
+        """
         if text.only_sets:
             with self.noting_failures(), self._controlling():
                 self._settings.keep_for_request()
 
     def end_settings(self) -> None:
-        """Ends those that last for the request."""
+        """Restores the settings that note_outside_of_transaction() has kept for the request."""
         with self.noting_failures():
             self._settings.end_request()
 
     def commit(self, work: Work, is_checked: bool = False) -> None:
-        """Like COMMIT, it rolls back a transaction that has failed."""
+        """Commits a transaction of the handler. Like COMMIT, it rolls back a failed transaction."""
         self._notice_failure_in_driver()
         if work.has_failed:
             self.roll_back(work)
@@ -202,12 +220,16 @@ class Guard:
         self._writing_savepoints += writes is Writes.YES
         self._savepoints.commit(work)
         with self.noting_failures(), self._controlling():
-            if work.is_read_only:  # that lasts as long as its savepoint
+            if work.is_read_only:
+                # SET TRANSACTION READ ONLY lasts as long as its savepoint, so release that now.
                 self._savepoints.enter(None)
             self._settings.after_commit(work)
 
     def roll_back(self, work: Work) -> None:
-        """Raises no error of the database. The request learns of one when it ends."""
+        """Rolls back a transaction of the handler.
+
+        A database error is not raised here. It is recorded, and reported when the request ends.
+        """
         self._open_works.remove(work)
         if self.driver.is_closed:
             return
@@ -219,7 +241,11 @@ class Guard:
             self._settings.after_rollback(work)
 
     def has_committed_writes(self, is_nested: bool) -> bool:
-        """Inside of another transaction, the server cannot tell its writes from the handler's."""
+        """Whether a transaction of the handler has written and committed.
+
+        is_nested says that the request runs in a transaction of the application. PostgreSQL cannot
+        tell that transaction's writes from the handler's, so only the text of statements counts.
+        """
         if Writes.YES in self._committed_writes:
             return True
         if is_nested:
@@ -235,21 +261,25 @@ class Guard:
         return self._writing_savepoints > CACHED_COMMITS
 
     def has_seen_writes(self, work: Work) -> bool:
-        """Whether the statements of an open transaction show a write. It sends nothing."""
+        """Whether an open transaction has written, judging only by the text of its statements."""
         if work.has_failed or work.uses_driver:
             return False
         return self._savepoints.writes_of(work) is Writes.YES
 
     def has_uncommitted_writes(self, work: Work) -> bool:
-        """It may ask the server, but raises no error."""
+        """Whether an open transaction has written. It may ask PostgreSQL, but never raises."""
         try:
             with self.noting_failures():
                 return not work.has_failed and self._savepoints.has_written_in(work)
         except Exception:
-            return not self.driver.is_closed  # the request learns of a loss when it ends
+            # Assume a write, unless the connection is lost: the request reports that when it ends.
+            return not self.driver.is_closed
 
     def write_position(self) -> int:
-        """A position for has_written_since(). From now on, each commit asks whether it wrote."""
+        """Returns the position that has_written_since() takes.
+
+        From now on, each commit asks PostgreSQL whether it has written, if its SQL does not tell.
+        """
         self._needs_exact_writes = True
         return len(self._committed_writes)
 
@@ -257,7 +287,7 @@ class Guard:
         return Writes.YES in self._committed_writes[position:]
 
     def has_conflict(self) -> bool:
-        """Whether a statement failed that can succeed in another attempt."""
+        """Whether a statement has failed with a conflict, such as a deadlock, that is temporary."""
         return any(failure.sqlstate in CONFLICTS for failure in self.failures)
 
     def refuse(self, reason: str) -> NoReturn:
@@ -265,15 +295,19 @@ class Guard:
         raise self.doom
 
     def refuse_success(self, reason: str) -> None:
-        """For a difference that the rollback after an error response would remove."""
+        """Forbids a successful response, but still allows an error response.
+
+        Use this if the writes may differ from what the handler expects. An error response does no
+        harm then, because it rolls back all writes.
+        """
         self._doom_of_success = self._doom_of_success or unservable(reason)
 
     def check(self, is_error: bool) -> None:
-        """Raises the error that forbids this response, even if the handler has caught it."""
+        """Raises the error that forbids the handler's response, even if the handler caught it."""
         gets_another_attempt = is_error and self.has_conflict()
         if self.doom is not None and not gets_another_attempt:
             raise self.doom
-        if is_error:  # its rollback removes the other differences
+        if is_error:  # an error response rolls back all writes, so the other checks do not matter
             return
         if self._savepoints.has_lost_writes:
             raise unservable(LOST_WRITES)
@@ -281,31 +315,41 @@ class Guard:
             raise self._doom_of_success
 
     def keep_all(self) -> None:
-        """Fails if the transaction is aborted or has ended, which a COMMIT would not tell."""
+        """Releases the outermost savepoint, which keeps all of the handler's writes.
+
+        This fails if the transaction is aborted or has ended. A COMMIT would raise no error then.
+        """
         if self._savepoints.has_begun:
             self._savepoints.release_all()
 
     def undo_all(self) -> None:
-        """Rolls back all work of the handler, and keeps the key."""
+        """Rolls back all work of the handler, and keeps the claim of the key."""
         self._savepoints.roll_back_all()
 
     def before_commit(self) -> None:
         self._locks.hand_over()
 
     def before_rollback(self) -> None:
-        """If this raises an error, close the connection, which releases its locks."""
+        """Lets the coming rollback release the advisory locks that we hold for the handler.
+
+        If this raises an error, close the connection, which releases the locks too.
+        """
         if self._locks.are_kept:
             self._savepoints.roll_back_all()
             self._locks.hand_over()
 
     def _can_batch(self, work: Work, text: Text) -> bool:
-        """Whether we have nothing to send for a statement but its savepoint and its check."""
+        """Whether our SQL can share one round trip with a statement of the handler.
+
+        That is possible if we have nothing to send but the statement's savepoint and the check of
+        deferred constraints.
+        """
         if self._open_works != [work] or work.has_failed or work.uses_driver:
             return False
         return not (text.settings or self._settings.are_in_use or text.releases_advisory_lock)
 
     def _add_check(self, work: Work, text: Text, batch: Batch | None) -> bool:
-        """Returns whether the batch of a single statement checks its deferred constraints."""
+        """Adds the check of deferred constraints to the batch. Returns whether it was added."""
         check = self._constraints.check_for(work)
         if batch is None or check is None or not self._can_batch(work, text):
             return False
@@ -320,7 +364,9 @@ class Guard:
             self._savepoints.note_writes(Writes.YES)
         if not work.has_failed:
             self._settings.before(work, text)
-        elif not self._savepoints.is_aborted:  # we have recovered it, so that others could go on
+        elif not self._savepoints.is_aborted:
+            # This transaction has failed, but we have rolled the failure back so that the handler's
+            # other transactions could go on. Abort it again, so that its statement fails as usual.
             self._settings.before(work, None)
             with contextlib.suppress(Exception):
                 self.driver.raise_error(IN_FAILED_TRANSACTION, "the transaction had failed")
@@ -329,7 +375,11 @@ class Guard:
             self._constraints.note(work, text)
 
     def _substitute_for(self, text: Text) -> str | None:
-        """Two statements mean something else in the transaction of a request."""
+        """Returns the SQL to send in place of the handler's SQL, or None to send it unchanged.
+
+        SET CONSTRAINTS ALL IMMEDIATE would also check our constraint that the key is completed, and
+        SET TRANSACTION cannot change the isolation level in a savepoint.
+        """
         names = {setting.name for setting in text.settings}
         if not self.driver.is_postgresql or not names & {"constraints", "transaction"}:
             return None
@@ -339,7 +389,10 @@ class Guard:
         )
 
     def _notice_failure_in_driver(self) -> None:
-        """With several open transactions we could not know whose failure it is."""
+        """Records the failure of a statement that the handler has sent directly to the driver.
+
+        We do so only if one transaction is open, because otherwise we cannot know which has failed.
+        """
         if len(self._open_works) == 1 and not self._savepoints.is_aborted:
             (work,) = self._open_works
             if work.uses_driver and self._savepoints.has(work) and self.driver.has_failed():
@@ -352,7 +405,8 @@ class Guard:
             self.doom = self.doom or unservable(LOST_CURSOR)
 
     def _check_state(self) -> None:
-        # An error response undoes all writes anyway, but it must not rest on what a loss has left.
+        # After lost writes, a further statement forbids even an error response. That response would
+        # undo all writes anyway, but it could be based on reading the incomplete data.
         if self._savepoints.has_lost_writes:
             self.doom = self.doom or unservable(LOST_WRITES)
         if self._savepoints.has_begun and not self.driver.is_closed:
@@ -374,7 +428,8 @@ class Guard:
                 if self.driver.has_failed():
                     self.doom = self.doom or unservable(UNPROTECTED_FAILURE)
                 raise
-            self._committed_writes.append(Writes.YES)  # no savepoint knows of it
+            # Record the write here, because the statement has no savepoint that would record it.
+            self._committed_writes.append(Writes.YES)
             self._locks.after()
 
     def _check_constraints(self, work: Work) -> None:
@@ -400,9 +455,11 @@ class Guard:
             self.refuse_success(CHECK_FAILED)
 
     def _look_for_violation_of_others(self) -> None:
-        """The server checks the rows of all open transactions together.
+        """After a failed commit, checks whether another open transaction may be the cause.
 
-        If that also fails without the rows of one, nobody knows whether it could have committed.
+        PostgreSQL checks the deferred constraints of all open transactions together. If the check
+        still fails without the rolled back rows, we cannot know whether the commit should have
+        succeeded, so the request cannot commit.
         """
         if not any(work.may_write for work in self._open_works):
             return
@@ -417,7 +474,11 @@ class Guard:
 
     @contextlib.contextmanager
     def _controlling(self) -> Iterator[None]:
-        """If a statement for our savepoints fails, nobody knows which writes are left."""
+        """Encloses our own statements for savepoints and settings.
+
+        If such a statement fails, we do not know which writes are left, so the request cannot
+        commit.
+        """
         try:
             yield
         except BaseException:

@@ -1,6 +1,7 @@
-"""The effects of a COMMIT that the release of a savepoint lacks.
+"""Imitates the effects that a COMMIT has and the release of a savepoint lacks.
 
-It checks deferred constraints, and it ends SET LOCAL. A savepoint also has no isolation level.
+A COMMIT checks deferred constraints, and ends SET LOCAL. This module also handles SET TRANSACTION,
+because a savepoint has no isolation level of its own.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The transactions of a handler, as savepoints on the one connection of the request.
 
-Savepoints are a stack, but sessions can alternate and end in any order. So each savepoint knows
-its owner, and whether a rollback to it would undo the writes of another one. A commit sends
-nothing: its savepoint is released together with the next one that we set.
+Savepoints are a stack, but the handler's transactions can alternate and end in any order. So each
+savepoint knows which transaction owns it, and whether a rollback to it would undo the writes of
+another transaction. A commit by the handler sends nothing: we release its savepoint when we set the
+next savepoint.
 """
 
 from __future__ import annotations

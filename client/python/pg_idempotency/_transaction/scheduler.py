@@ -1,6 +1,7 @@
 """Makes the parallel statements of one handler wait for the one connection of its request.
 
-That only makes refusals rare. The savepoints notice a lost write in any order of statements.
+The waiting only makes it rare that a rollback undoes another transaction's writes, after which the
+request cannot commit. savepoints.py notices such a loss in any order of statements.
 """
 
 from __future__ import annotations
