@@ -36,7 +36,7 @@ class Steps(Generic[R]):
         self._names: set[str] = set()
         # Whether a step has committed, in this request or in an earlier request with the same key.
         self._has_effect = False
-        self._doom: Doomed | None = None
+        self._commit_forbidden: Doomed | None = None
         self.has_begun = False  # the key was free, so the handler has started
         self.refusal: OwnResponse | None = None
 
@@ -55,10 +55,14 @@ class Steps(Generic[R]):
         try:
             response = await handler()
         except Exception as error:
-            if self._doom is None and self.refusal is None and not isinstance(error, Stopped):
+            if (
+                self._commit_forbidden is None
+                and self.refusal is None
+                and not isinstance(error, Stopped)
+            ):
                 raise
-        if self._doom is not None:
-            raise self._doom
+        if self._commit_forbidden is not None:
+            raise self._commit_forbidden
         if self.refusal is not None:
             return self._handling.for_client(self.refusal)
         if response.error is not None and _ends_retries(response.status):
@@ -109,8 +113,8 @@ class Steps(Generic[R]):
             return result
         except Unavailable as error:
             raise self._stop(log, unavailable(log, error)) from error
-        except Doomed as doom:
-            self._doom = self._doom or doom
+        except Doomed as error:
+            self._commit_forbidden = self._commit_forbidden or error
             raise
         except Exception as error:
             if error not in errors_of_function:
@@ -145,13 +149,13 @@ class Steps(Generic[R]):
         """
         if self.refusal is not None:
             raise Stopped(f"The step {name} does not run, because an earlier one could not.")
-        if name in self._names and self._doom is None:
-            self._doom = Doomed(
+        if name in self._names and self._commit_forbidden is None:
+            self._commit_forbidden = Doomed(
                 f"The step name {name!r} is used twice, so the second step would get the result of "
                 "the first one. Give each step its own name, for example with the id of its item."
             )
-        if self._doom is not None:
-            raise self._doom
+        if self._commit_forbidden is not None:
+            raise self._commit_forbidden
         self._names.add(name)
 
     async def _result_of(self, outcome: Outcome[bytes], runner: Runner, log: RequestLog) -> object:

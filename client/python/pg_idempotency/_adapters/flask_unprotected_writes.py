@@ -9,7 +9,8 @@ from typing import Any, Callable
 import flask
 
 from pg_idempotency._adapters import flask_request, wsgi_input
-from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, NEVER_MET, is_clear_success
+from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, PACKAGE_NOT_REACHED
+from pg_idempotency._exchange.unprotected_writes import is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
@@ -17,7 +18,7 @@ from pg_idempotency._exchange.routes import Routes
 # The entry of the WSGI environ that says whether the request has reached this package. Its value is
 # a mutable object, so that a middleware's copy of the environ shares it.
 VISIT = "pg_idempotency.visit"
-NO_VIEW = NEVER_MET.format(
+NO_VIEW = PACKAGE_NOT_REACHED.format(
     cause_and_remedy="A before_request function, an error handler, a WSGI middleware or a mounted "
     "application has responded. Move that work into a view, or call idempotency() for the mounted "
     "application too."
@@ -36,7 +37,7 @@ def note_arrival(environ: dict[str, Any]) -> None:
         environ[VISIT].has_arrived = True
 
 
-class Misses:
+class Watch:
     """Watches the responses of one application for writes with a key that reached no view."""
 
     def __init__(self, app: flask.Flask, routes: Routes, header: str) -> None:

@@ -64,8 +64,8 @@ class ExcludedSteps(Generic[R]):
             await runner.query(transaction.commit)
         except DatabaseFailure as failure:
             raise failure.error  # the handler gets the error of its driver
-        except Doomed as doom:
-            log.report_doom(doom)
+        except Doomed as error:
+            log.report_doom(error)
             raise
         finally:
             await runner.clean_up(transaction.end)

@@ -15,7 +15,7 @@ LATE_USER = (
     "package had called principal(). So a retry writes again. {remedy} If this route is a login, "
     "give it the rule exclude."
 )
-NEVER_MET = (
+PACKAGE_NOT_REACHED = (
     "succeeded with an Idempotency-Key, but never met the package, so a retry runs it again. "
     "{cause_and_remedy} If it needs no protection, give it the rule exclude."
 )
@@ -43,17 +43,17 @@ class MissingUser:
         self._of_visitor = of_visitor
         self._of_late_user = of_late_user
 
-    def needs_second_question(self, log: RequestLog, status: int) -> bool:
+    def needs_second_call(self, log: RequestLog, status: int) -> bool:
         """Whether to call principal() again after the handler, which may have authenticated."""
         return status <= 303 and not log.has_warned(self._of_late_user)
 
-    def warn(self, log: RequestLog, second_answer: object = None) -> None:
+    def warn(self, log: RequestLog, late_user: object = None) -> None:
         """Warns of a late user if the second call of principal() found one, or else of a visitor.
 
         Once a route has had a late user, we no longer call principal() twice for it. We then cannot
         recognize its visitors, so we do not warn of them.
         """
-        if second_answer is not None:
+        if late_user is not None:
             log.warn(self._of_late_user)
         elif not log.has_warned(self._of_late_user):
             log.warn(self._of_visitor)
@@ -61,7 +61,7 @@ class MissingUser:
     def ask_and_warn(self, log: RequestLog, status: int, principal: Callable[[], object]) -> None:
         """Calls a synchronous principal() again if that is needed, and logs the right warning."""
         try:
-            answer = user_in(principal()) if self.needs_second_question(log, status) else None
+            answer = user_in(principal()) if self.needs_second_call(log, status) else None
         except Exception:  # the handler has responded, and a warning must not change that
             answer = None
         self.warn(log, answer)

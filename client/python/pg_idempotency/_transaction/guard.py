@@ -90,7 +90,7 @@ class Guard:
         self.doom: Doomed | None = None
         # An error that forbids only a successful response. The handler's error response can still
         # be sent, because it rolls back all writes anyway.
-        self._doom_of_success: Doomed | None = None
+        self._success_forbidden: Doomed | None = None
         self._committed_writes: list[Writes] = []
         self._needs_exact_writes = False
         self._single_writes = 0
@@ -300,7 +300,7 @@ class Guard:
         Use this if the writes may differ from what the handler expects. An error response does no
         harm then, because it rolls back all writes.
         """
-        self._doom_of_success = self._doom_of_success or unservable(reason)
+        self._success_forbidden = self._success_forbidden or unservable(reason)
 
     def check(self, is_error: bool) -> None:
         """Raises the error that forbids the handler's response, even if the handler caught it."""
@@ -311,8 +311,8 @@ class Guard:
             return
         if self._savepoints.has_lost_writes:
             raise unservable(LOST_WRITES)
-        if self._doom_of_success is not None:
-            raise self._doom_of_success
+        if self._success_forbidden is not None:
+            raise self._success_forbidden
 
     def keep_all(self) -> None:
         """Releases the outermost savepoint, which keeps all of the handler's writes.
