@@ -18,10 +18,10 @@ from starlette.routing import Router
 from starlette.types import Message, Receive, Scope, Send
 
 from pg_idempotency._adapters.fastapi_routing import routed_paths_of
-from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Rules
+from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, is_clear_success
 
 # The entry of the ASGI scope that holds the request's Visit. A Visit is a mutable object, so a
 # middleware's copy of the scope shares it.

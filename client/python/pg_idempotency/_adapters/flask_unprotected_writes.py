@@ -9,11 +9,11 @@ from typing import Any, Callable
 import flask
 
 from pg_idempotency._adapters import flask_request, wsgi_input
-from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, PACKAGE_NOT_REACHED
-from pg_idempotency._exchange.unprotected_writes import is_clear_success
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
+from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, PACKAGE_NOT_REACHED
+from pg_idempotency._exchange.unprotected_writes import is_clear_success
 
 # The entry of the WSGI environ that says whether the request has reached this package. Its value is
 # a mutable object, so that a middleware's copy of the environ shares it.
