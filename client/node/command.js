@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 'use strict';
-// The command npx pg-idempotency.
+// The command `npx pg-idempotency install`, which calls install() from the command line.
 const { parseArgs } = require('node:util');
 const { install, isSchemaName, print } = require('./install.js');
 
@@ -11,7 +11,7 @@ schema NAME, by default idempotency. Run it as the owner of the database.
 
 It connects to DATABASE_URL, or else as PGHOST, PGPORT, PGDATABASE, PGUSER and PGPASSWORD say.`;
 
-/** Returns nothing if they are wrong. */
+/** Parses the command line. Returns undefined if the arguments are invalid. */
 function readArguments() {
   try {
     const { values, positionals } = parseArgs({
@@ -29,7 +29,8 @@ function readArguments() {
 async function connectAndInstall(schema) {
   const { Client } = require('pg');
   const client = new Client({ connectionString: process.env.DATABASE_URL || undefined });
-  client.on('error', () => {}); // the query gets it too
+  // An "error" event without a listener would end the process. The running query rejects anyway.
+  client.on('error', () => {});
   try {
     await client.connect();
     await install(client, { schema });

@@ -1,5 +1,6 @@
 'use strict';
-// One request: finds its user and its key, and runs it until it has its one response.
+// Handles one request for any framework: finds its user and its key, chooses how its handler runs,
+// and returns the response to send.
 const { Context } = require('./exchange/context.js');
 const { ExcludedSteps } = require('./internal/excluded_steps.js');
 const { Handler, isOurFailure } = require('./exchange/handler.js');
@@ -39,7 +40,8 @@ const { andThen } = require('./waiting.js');
  * @property {Options} options with the name of the header in lower case
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
  * @property {boolean} hasRuleFunction whether the option routes is a function
- * @property {import('./internal/unprotected_writes_advice.js').Advice} advice for the framework of the adapter
+ * @property {import('./internal/unprotected_writes_advice.js').Advice} advice the warnings for the
+ *   adapter's framework
  * @property {boolean} [hasGuards] whether the framework authenticates inside of a route, before us
  * @property {boolean} asksWithoutKey whether principal() is called for each request that writes
  * @property {import('./transaction/pool.js').Database} database

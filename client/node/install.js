@@ -3,7 +3,9 @@
 const { readFile } = require('node:fs/promises');
 const { join } = require('node:path');
 
-// Around these annotations, the file has its transaction and its values for psql.
+// Matches the part of schema.sql that install() runs. The lines outside of these two annotations
+// are for psql: they begin and end the transaction, and choose the schema and the kind of
+// installation.
 const BODY = /^-- \+pg_idempotency Begin$(.*)^-- \+pg_idempotency End$/ms;
 const NAME_MAX = 63;
 
@@ -12,7 +14,7 @@ const isSchemaName = (name) =>
   typeof name === 'string' && /^[^\0]+$/.test(name) && Buffer.byteLength(name) <= NAME_MAX;
 
 /**
- * SET takes no parameters.
+ * Quotes a text as an SQL literal, because SET takes no parameters.
  * @param {string} text
  */
 const literal = (text) => `E'${text.replace(/['\\]/g, '$&$&')}'`;
@@ -23,15 +25,16 @@ function print({ message, code, detail, hint }) {
 }
 
 /**
- * Runs a text, and prints the warnings of the server. Only a client gets those,
- * so a pool lends one.
+ * Runs SQL, and prints PostgreSQL's warnings. Only a pg.Client emits warnings, so if the argument
+ * is a pool, this function borrows a client from it.
  * @param {any} database
  * @param {string} text
  */
 async function runWithWarnings(database, text) {
   const isPool = typeof database.totalCount === 'number';
   const client = isPool ? await database.connect() : database;
-  const ignore = () => {}; // the query gets the error too
+  // An "error" event without a listener would end the process. client.query() rejects anyway.
+  const ignore = () => {};
   client.on?.('notice', print).on('error', ignore);
   try {
     await client.query(text);
@@ -41,7 +44,7 @@ async function runWithWarnings(database, text) {
   }
 }
 
-/** A bundler copies our code, but not the file beside it. */
+/** Reads schema.sql. A bundler copies only our code, so a bundled application can lack the file. */
 async function readSchema() {
   try {
     return await readFile(join(__dirname, 'schema.sql'), 'utf8');
@@ -62,7 +65,8 @@ async function install(database, { schema = 'idempotency' } = {}) {
     throw new TypeError(`pg-idempotency: the name of a schema has 1 to ${NAME_MAX} bytes.`);
   const body = BODY.exec(await readSchema())?.[1];
   if (!body) throw new Error('pg-idempotency: schema.sql is damaged. Install the package again.');
-  // The server runs one text in the open transaction, or else in one of its own.
+  // PostgreSQL runs all statements of one query in one transaction: the caller's open transaction,
+  // or else an implicit one.
   const text = `SET LOCAL client_min_messages = warning;
     SET LOCAL idempotency_migrate.new_schema = ${literal(schema)};
     SET LOCAL idempotency_migrate.wanted = 'any';

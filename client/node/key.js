@@ -1,5 +1,6 @@
 'use strict';
-// The user and the key of a request, and keys that are made from other values.
+// Converts the user id and the key of a request to the values that PostgreSQL gets, and derives
+// keys from other values.
 const { isUtf8 } = require('node:buffer');
 const { createHash } = require('node:crypto');
 

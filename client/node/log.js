@@ -1,5 +1,6 @@
 'use strict';
-// Warnings, errors that need a person, and text from clients in the log.
+// Logs warnings, and errors on which a person has to act. It also makes text from clients safe to
+// print.
 
 const ROUTES_MAX = 200;
 const PAGES_MAX = 200;

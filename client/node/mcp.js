@@ -1,15 +1,20 @@
 'use strict';
-// The parts of the SDK of the Model Context Protocol that we need beyond registerTool(). No other
-// file uses its private names.
+// Uses the parts of the Model Context Protocol's SDK that we need beyond registerTool(). No other
+// file uses the SDK's private names.
 
-/** @type {WeakMap<object, unknown>} For the last argument of a callback, the arguments as sent. */
+/**
+ * The arguments of each tool call as the agent sent them. The key is the object "extra", which the
+ * SDK passes to the tool's callback as its last argument.
+ * @type {WeakMap<object, unknown>}
+ */
 const sentArguments = new WeakMap();
 /** @type {WeakSet<object>} */
 const recorders = new WeakSet();
 
 /**
- * The SDK gives a tool only what its schema has made of the arguments, so this records them before.
- * If a version of the SDK keeps its handlers elsewhere, nothing is recorded.
+ * Records the arguments of each tool call before the SDK parses them, because a tool's callback
+ * gets them only after its schema has applied defaults and transforms. If a version of the SDK
+ * keeps its request handlers elsewhere, nothing is recorded.
  * @param {any} server an McpServer that has a tool
  */
 function recordArguments(server) {
@@ -29,7 +34,8 @@ function recordArguments(server) {
 const argumentsSentWith = (extra) => sentArguments.get(extra);
 
 /**
- * The SDK checks this too, but only after our commit.
+ * Whether a tool's result fits its outputSchema. The SDK checks the schema too, but only after we
+ * have committed.
  * @param {any} tool that registerTool() has returned
  * @param {any} result
  */

@@ -1,7 +1,7 @@
 'use strict';
-// The names that earlier versions exported, and that are now different or spread over several
-// files. The member "exports" of package.json leads their import paths here.
-// No other file requires this one.
+// Exports the names of earlier versions that have since been renamed or moved to other files. The
+// member "exports" of package.json maps the old import paths to this file, which no other file of
+// the package requires.
 const { KeyedTransaction } = require('./exchange/keyed_transaction.js');
 const { PATIENCE_WITH_KEY, hideHangUp } = require('./internal/hang_up.js');
 const {

@@ -1,6 +1,6 @@
 'use strict';
-// Decides what follows an error of the database: a new attempt, a 503 or a 500.
-// tests/vectors/decisions.json has these rules for all libraries.
+// Decides what follows an error of the database: a new attempt, a 503 or a 500. All libraries share
+// the test cases in tests/vectors/decisions.json.
 const { setTimeout: sleep } = require('node:timers/promises');
 
 /** @typedef {'again' | 'unavailable' | 'fail'} Decision */

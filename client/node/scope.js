@@ -1,5 +1,5 @@
 'use strict';
-// The request that the running code belongs to.
+// Keeps track of the request to which the running code belongs, across asynchronous calls.
 const { AsyncLocalStorage, AsyncResource } = require('node:async_hooks');
 
 /**

@@ -1,6 +1,6 @@
 'use strict';
-// Handlers in steps. Each step is a short transaction with a stored result, and between them the
-// handler holds no connection.
+// Runs the handlers of inSteps(). Each step is a short transaction with a stored result, and
+// between steps the handler holds no connection.
 const { Context } = require('./exchange/context.js');
 const { responseOfServer, unavailable } = require('./exchange/responses.js');
 const { requestOf } = require('./http/web_request.js');
@@ -28,16 +28,21 @@ class Steps {
   /** @type {Set<string>} */
   #names = new Set();
 
-  /** @type {Response | undefined} The response of the request, even if the handler goes on. */
+  /**
+   * Our response after a step was refused. The client gets it even if the handler catches the error
+   * and goes on.
+   * @type {Response | undefined}
+   */
   refusal;
-  /** @type {unknown} It fails the request, even if the handler catches it. */
+  /** @type {unknown} An error of ours that fails the request, even if the handler catches it. */
   failure;
-  /** @type {string[]} Those of the steps that have failed. */
+  /** @type {string[]} The SQLSTATEs of the database errors in the steps that have failed. */
   sqlstates = [];
 
   /**
    * @param {import('./exchange.js').Parts} parts
-   * @param {import('./exchange/keyed_transaction.js').KeyedTransaction} keyed that of the request
+   * @param {import('./exchange/keyed_transaction.js').KeyedTransaction} keyed the transaction of
+   *   the whole request
    */
   constructor(parts, keyed) {
     this.#parts = parts;
@@ -56,7 +61,10 @@ class Steps {
   async run(name, operation) {
     const { route, context } = this.#parts;
     this.#register(name);
-    /** @type {Transaction | undefined} that of the last attempt in which the operation began */
+    /**
+     * The transaction of the last attempt that started the operation.
+     * @type {Transaction | undefined}
+     */
     let used;
     /** @type {Buffer | undefined} */
     let result;

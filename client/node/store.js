@@ -1,6 +1,6 @@
 'use strict';
-// The calls of the SQL functions. The library reports facts, and the server says what to do next.
-// docs/protocol.md of pg_idempotency describes their arguments and replies.
+// Calls the SQL functions of pg_idempotency. The library reports what has happened, and the
+// functions reply with what to do next. docs/protocol.md describes their arguments and replies.
 const { logError } = require('./log.js');
 const {
   IS_GONE,

@@ -1,6 +1,6 @@
 'use strict';
-// Tools of MCP servers. A call is a request whose key comes from the run of the agent, the name of
-// the tool and its arguments.
+// The adapter for tools of MCP servers. It treats a tool call as a request whose key is derived
+// from the id of the agent's run, the name of the tool and its arguments.
 const { NIL, derivedKey } = require('./key.js');
 const { argumentsSentWith, fitsOutputSchema, recordArguments } = require('./mcp.js');
 const { webWrapper } = require('./web.js');
@@ -14,8 +14,8 @@ const REPLAY_NOTE =
 const NOT_STORED = 500;
 
 /**
- * The same text for the same values: a model can write the members of an object in any order.
- * Stored keys come from this text, so it must not change.
+ * Returns JSON with the members of each object sorted, because a language model can write the same
+ * arguments in any order. Stored keys are derived from this text, so it must not change.
  * @param {unknown} value
  */
 function sortedJson(value) {
@@ -32,7 +32,8 @@ function sortedJson(value) {
  * @param {unknown} input
  */
 function requestFor({ name, run, extra }, input) {
-  // Every format of keys allows a UUID of version 7.
+  // Set the UUID's version digit to 7, because every key_format accepts a UUIDv7. The replacement
+  // '$17' is group 1, followed by the digit 7.
   const key = derivedKey(NIL, run, sortedJson([name, input])).replace(/^(.{14})./, '$17');
   const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': key };
   const init = { method: 'POST', headers, body: sortedJson(input), signal: extra.signal };
@@ -40,7 +41,8 @@ function requestFor({ name, run, extra }, input) {
 }
 
 /**
- * Version 1.2 made the key of what the schema had made of the arguments.
+ * Whether version 1.2 would have derived another key for this call. That version used the arguments
+ * after the schema had parsed them, whereas we use them as the agent sent them.
  * @param {unknown} sent
  * @param {unknown} parsed
  */
@@ -48,7 +50,8 @@ function hadOtherKey(sent, parsed) {
   try {
     return sortedJson(sent) !== sortedJson(parsed);
   } catch {
-    return false; // such a call has always failed
+    // Version 1.2 failed on arguments that cannot be written as JSON, so it stored no key.
+    return false;
   }
 }
 
@@ -66,12 +69,12 @@ async function resultOf(response) {
     );
   }
   if (!isReplay(response)) return result;
-  // The model cannot see a header.
+  // The language model cannot see the header Idempotent-Replay, so a note tells it of the replay.
   return { ...result, content: [...(result.content ?? []), { type: 'text', text: REPLAY_NOTE }] };
 }
 
 /**
- * Returns the function that runs a call once.
+ * Returns a function that runs a tool call, or replays the result of an identical earlier call.
  * @param {Shared} shared
  * @returns {(call: Call, parsed: unknown, handler: (request: Request) => Promise<Response>) =>
  *   Promise<Response>}
@@ -89,7 +92,8 @@ function runnerOf(shared) {
     principal: ({ extra }) => shared.options.principal(extra),
     tenant: ({ extra }) => shared.options.tenant(extra),
   };
-  const withoutRules = { ...shared, rulesFor: () => ({}) }; // a tool has no path
+  // Rules are matched by path, and a tool has no path.
+  const withoutRules = { ...shared, rulesFor: () => ({}) };
   const keyed = webWrapper({ ...withoutRules, options });
   const keyedInSilence = webWrapper({ ...withoutRules, options: { ...options, onEvent: nothing } });
   const lookUp = keyedInSilence(() => new Response(null, { status: NOT_STORED }));
@@ -101,7 +105,7 @@ function runnerOf(shared) {
 }
 
 /**
- * Returns idempotentTool().
+ * Builds the function idempotentTool().
  * @param {Shared} shared
  * @returns {(server: any) => (name: string, config: unknown, callback: (...args: any[]) => any) =>
  *   unknown}

@@ -1,6 +1,6 @@
 'use strict';
-// The transaction of a request, from its first statement to its end. Its state says what happens to
-// a query of the handler, which reaches it through the pool.
+// The transaction of a request, from its first statement to its end. The handler's queries arrive
+// through the pool, and the state of the transaction decides what happens to each query.
 const { AsyncLocalStorage } = require('node:async_hooks');
 const { Connection } = require('./transaction/connection.js');
 const { RunningCursor } = require('./transaction/cursor.js');

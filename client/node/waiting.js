@@ -1,5 +1,5 @@
 'use strict';
-// Ways to wait: for a callback, until a time limit, and in a queue.
+// Helpers that wait for a callback, until a time limit, or in a queue.
 
 /** @typedef {{ promise: Promise<boolean>, resolve: (value: boolean) => void }} Resolvers */
 

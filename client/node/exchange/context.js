@@ -1,5 +1,6 @@
 'use strict';
-// request.idempotency, and the state behind it: the claim, the steps and the hooks.
+// The object request.idempotency, and the state behind it: the claim of the key, the steps and the
+// onCommit() hooks.
 const { randomUUID } = require('node:crypto');
 const { NIL, derivedKey } = require('../key.js');
 const { current } = require('../transaction.js');

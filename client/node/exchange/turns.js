@@ -1,6 +1,6 @@
 'use strict';
-// Concurrent retries of a request that runs in this process wait here for their turn. They hold no
-// connection meanwhile, so they leave the pool to others.
+// A queue for each key. A retry waits in the queue while this process runs an earlier request with
+// the same key. A waiting retry holds no connection, so it leaves the pool to other requests.
 const { Queue } = require('../waiting.js');
 
 /**

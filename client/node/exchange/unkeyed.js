@@ -1,6 +1,6 @@
 'use strict';
-// A request without a key, if the option transactionWithoutKey gives it a transaction. Its handler
-// never runs twice.
+// Runs a request without a key in a transaction, as the option transactionWithoutKey asks. The
+// handler of such a request never runs twice.
 const { refusalError } = require('../steps.js');
 const { setPrincipal } = require('../store.js');
 const { Transaction, current } = require('../transaction.js');

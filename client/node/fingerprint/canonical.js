@@ -1,6 +1,7 @@
 'use strict';
-// Canonical JSON by RFC 8785. JSON.stringify() writes strings and numbers as it demands.
-// JSON.parse() accepts some texts that have no canonical form, so this file looks for those.
+// Writes canonical JSON by RFC 8785. JSON.stringify() already writes strings and numbers as the RFC
+// demands. JSON.parse() accepts some texts that have no canonical form, so this file detects such
+// texts.
 const { isUtf8 } = require('node:buffer');
 
 const DEPTH_MAX = 1000;

@@ -1,5 +1,6 @@
 'use strict';
-// Forms without JavaScript: the hidden field with their key, and the pages for a refusal.
+// Supports HTML forms without JavaScript: the hidden field that carries the key, and the pages that
+// a browser gets for a refusal.
 const { randomUUID } = require('node:crypto');
 
 /** @typedef {import('./messages.js').Request} Request */

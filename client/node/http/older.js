@@ -1,6 +1,6 @@
 'use strict';
-// The fingerprints that versions 1.0 and 1.2 made, so that the keys that they stored still replay.
-// They differ for forms, for uploads, and for a question mark without a query.
+// Computes fingerprints as versions 1.0 and 1.2 did, so that keys stored by those versions still
+// replay. The old fingerprints differ for forms, uploads, and a question mark without a query.
 const { createHash } = require('node:crypto');
 const { coveredBody, hashOf, hashOfStream } = require('../fingerprint.js');
 const { boundaryOf, splitOnce } = require('../fingerprint/parts.js');

@@ -1,5 +1,6 @@
 'use strict';
-// JSON, forms and uploads as the parsers of Express and Fastify leave them, without their bytes.
+// Reads JSON, forms and uploads from what the body parsers of Express and Fastify have left on the
+// request, for when the original bytes are gone.
 const { createHash } = require('node:crypto');
 const { createReadStream } = require('node:fs');
 const { bytesOf } = require('../fingerprint/parts.js');

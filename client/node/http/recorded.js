@@ -13,7 +13,10 @@ const { canBeTimeout } = require('../internal/timeouts.js');
 /** @typedef {import('./messages.js').NodeResponse} NodeResponse */
 /** @typedef {Pick<Response, 'body' | 'isSent' | 'isIncomplete'>} Content */
 
-/** Middleware such as a session writes a whole body in parts. Those get this many milliseconds. */
+/**
+ * How many milliseconds we wait for the end of a body before we treat it as a stream. Some
+ * middleware, such as that for sessions, writes an ordinary body in several parts.
+ */
 const PARTS_PATIENCE = 200;
 
 /**
@@ -22,7 +25,7 @@ const PARTS_PATIENCE = 200;
  */
 function patienceFor(contentType) {
   if (/event-stream/.test(String(contentType))) return 0;
-  // The server can change the bytes of JSON, and the first response should equal its replays.
+  // PostgreSQL can reformat JSON, and the first response should equal its replays.
   return /[/+]json\s*(;|$)/.test(String(contentType)) ? STREAM_PATIENCE : PARTS_PATIENCE;
 }
 

@@ -1,5 +1,6 @@
 'use strict';
-// Reads a large multipart body as a stream, with the results that parts.js has for a small one.
+// Reads a large multipart body as a stream. The results are the same as fingerprint/parts.js gives
+// for a body that is in memory.
 const { createHash } = require('node:crypto');
 const { addPart, boundaryOf, readPart, uploadBoundaryOf } = require('../fingerprint/parts.js');
 const { BODY_MAX } = require('./held.js');

@@ -1,5 +1,6 @@
 'use strict';
-// The Request of the web platform: finds it, and reads its body without taking it from the handler.
+// Finds the web platform's Request in a handler's argument, and reads its body in such a way that
+// the handler can still read it too.
 const { boundaryOf, isUrlEncoded, readForm } = require('../fingerprint/parts.js');
 const { member } = require('../transaction/link.js');
 const { isForm } = require('./form.js');

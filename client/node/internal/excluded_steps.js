@@ -1,6 +1,6 @@
 'use strict';
-// The steps of a handler on an excluded route. The rule exclude is how an operator switches this
-// package off, so each step still runs in a transaction of its own, but nothing is stored.
+// Runs the steps of a handler on an excluded route. An operator switches this package off with the
+// rule exclude, so each step still runs in a transaction of its own, but no result is stored.
 const { Transaction, current } = require('../transaction.js');
 
 class ExcludedSteps {
@@ -12,7 +12,8 @@ class ExcludedSteps {
   }
 
   /**
-   * Resolves with the result as JSON would keep it, because a step with a key does so too.
+   * Runs one step. Its result is converted to JSON and back, so that the handler gets the same
+   * value as from a step whose result is stored.
    * @param {string} name
    * @param {() => unknown} operation
    */

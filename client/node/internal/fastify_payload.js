@@ -6,7 +6,8 @@ const { BODY_MAX, STREAMED } = require('../http/held.js');
 
 /** @typedef {'nothing' | 'text' | 'bytes' | 'stream'} Kind */
 
-// A Response from fetch() has these, but they describe another connection.
+// A Response from fetch() can have these headers. They describe the connection to the other
+// service, so we do not copy them to the reply.
 const HOP_BY_HOP =
   /^(connection|keep-alive|proxy-connection|te|trailer|transfer-encoding|upgrade)$/;
 
@@ -27,8 +28,8 @@ function kindOf(payload) {
 }
 
 /**
- * The kind that a stored body probably had. Fastify gives each string a type, gives a Buffer the
- * type application/octet-stream by default, and leaves only a stream without a type.
+ * Guesses from Content-Type which kind of payload a stored body was. Fastify gives each string a
+ * type, gives a Buffer application/octet-stream by default, and leaves only a stream untyped.
  * @param {import('../http/messages.js').Response} response
  * @returns {Kind}
  */
@@ -40,7 +41,8 @@ function likelyKindOf({ headers, body = '' }) {
 }
 
 /**
- * Hooks treat each kind of payload in its own way, so they get a body in the kind that they expect.
+ * Converts a body to a payload of the given kind, because onSend hooks treat strings, Buffers and
+ * streams differently.
  * @param {Buffer | string | undefined} body
  * @param {Kind} kind
  */
@@ -52,8 +54,9 @@ function payloadOf(body = '', kind) {
 }
 
 /**
- * Fastify takes a Response apart only after its hooks, but its status decides about the commit.
- * Returns the payload that is left.
+ * If the payload is a web Response, copies its status and headers to the reply, and returns its
+ * body. Fastify does so only after the onSend hooks, but we need the status to decide whether to
+ * commit. Any other payload is returned as it is.
  * @param {import('../http/messages.js').FastifyReply} reply
  * @param {any} payload
  */
@@ -69,8 +72,8 @@ function unpacked(reply, payload) {
 }
 
 /**
- * Reads a stream as Fastify does, which also takes web streams, and older streams that have only
- * pipe() and events. Destroying the result ends the source.
+ * Returns a Readable for any stream that Fastify accepts, including web streams, and older streams
+ * that have only pipe() and events. Destroying the Readable ends the source.
  * @param {any} source
  * @returns {Readable}
  */
@@ -79,7 +82,7 @@ function readableOf(source) {
   const readable = new PassThrough({ writableObjectMode: true });
   const end = [source.destroy, source.close, source.abort].find((one) => typeof one === 'function');
   finished(source, { writable: false }, (error) => {
-    // The reader gets the earlier parts first.
+    // Delay the error, so that the reader first gets the chunks that came before it.
     if (error) setImmediate(() => readable.destroy(error));
   });
   finished(readable, (error) => error && end?.call(source));
@@ -88,7 +91,7 @@ function readableOf(source) {
 }
 
 /**
- * A stream that ends can be stored.
+ * Reads a stream to its end, so that it can be stored. Throws if it exceeds BODY_MAX.
  * @param {Readable} stream
  */
 async function collected(stream) {

@@ -21,17 +21,19 @@ const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
 /** @typedef {import('../http/messages.js').Response} Response */
 /** @typedef {(error: null, payload: unknown) => void} Send the callback of onSend */
 /**
- * A response that waits in onSend, with all the headers that it had on its arrival.
+ * A response that we hold back in the onSend hook, with all the headers that it had on arrival.
  * @typedef {object} Waiting
  * @property {Send} send
  * @property {unknown} payload as it has arrived
  * @property {import('./fastify_payload.js').Kind} kind
  * @property {Record<string, unknown>} headers
- * @property {Record<string, unknown>} ofHooks those that belong to this request, and are not stored
+ * @property {Record<string, unknown>} ofHooks the headers that earlier onSend hooks have set. They
+ *   belong to this request alone, and are not stored.
  */
 
-// These count as the handler's even if an onSend hook sets them. They describe the body, which that
-// hook may have changed, and the cookie plugin sets the handler's cookies in its hook.
+// These headers count as the handler's even if an onSend hook sets them. Content-* and ETag
+// describe the body, which the hook may have changed, and @fastify/cookie sets the handler's
+// cookies in such a hook.
 const OF_HANDLER = /^(content-.*|etag|set-cookie)$/;
 
 /**
@@ -43,9 +45,9 @@ const endOf = (reply) =>
   new Promise((resolve) => finished(/** @type {any} */ (reply.raw), () => resolve()));
 
 /**
- * Lets a handler see that it has responded, while its response waits. Only `await reply` goes on
- * waiting, because the code that follows it can count on committed rows. Returns the function that
- * undoes this.
+ * Makes the reply look sent to the handler while we hold its response back. Only `await reply`
+ * waits for the real end, because the code after it may rely on committed rows. Returns the
+ * function that undoes this.
  * @param {Reply} reply
  */
 function showAsSent(reply) {
@@ -56,7 +58,7 @@ function showAsSent(reply) {
 
 /**
  * @param {Reply} reply
- * @param {Record<string, unknown>} headers take the place of all that the reply has
+ * @param {Record<string, unknown>} headers replace all headers of the reply
  */
 function restoreHeaders(reply, headers) {
   for (const name of Object.keys(reply.getHeaders())) reply.removeHeader(name);
@@ -64,7 +66,8 @@ function restoreHeaders(reply, headers) {
 }
 
 /**
- * Fastify adds a cookie to the array that it has, so a snapshot needs its own array.
+ * Returns a snapshot of the reply's headers. It copies the array of Set-Cookie, because Fastify
+ * appends later cookies to that array.
  * @param {Reply} reply
  */
 function headersOf(reply) {
@@ -86,7 +89,8 @@ function headersOfHooks(reply, beforeHooks) {
 }
 
 /**
- * Fastify lets Node check the headers only after the hooks.
+ * Whether Node will accept the reply's headers. Fastify finds out only after the onSend hooks,
+ * which is after our commit.
  * @param {Reply} reply
  */
 function hasValidHeaders(reply) {
@@ -102,8 +106,9 @@ function hasValidHeaders(reply) {
 }
 
 /**
- * Node sends the head as UTF-8 if the body is a string, and else as Latin-1. A replay can be a
- * string although the first response was a Buffer, so both leave as bytes if that changes a header.
+ * Makes the reply write its body as bytes if a header has a non-ASCII character. Node encodes the
+ * headers as UTF-8 if the body is a string, and otherwise as Latin-1. A replay can be a string
+ * although the first response was a Buffer, and the two must have the same headers.
  * @param {Reply} reply
  */
 function keepLatin1(reply) {
@@ -127,15 +132,28 @@ class HeldReply {
   #beforeHooks;
   /** @type {import('../http/held.js').Settlers | undefined} */
   #settle;
-  /** @type {Waiting | 'raw' | undefined} The response so far. A raw one has bypassed onSend. */
+  /**
+   * The response that we hold back. It is 'raw' if it was written to reply.raw, which bypasses
+   * onSend.
+   * @type {Waiting | 'raw' | undefined}
+   */
   #given;
-  /** @type {import('../transaction.js').Transaction | undefined} That of a handler that runs. */
+  /**
+   * The transaction of the running handler.
+   * @type {import('../transaction.js').Transaction | undefined}
+   */
   #transaction;
-  /** @type {Promise<Response> | undefined} That of a timeout before the handler could start. */
+  /**
+   * The response of a timeout that fired before the handler could start.
+   * @type {Promise<Response> | undefined}
+   */
   #early;
-  /** @type {import('node:stream').Readable | undefined} A stream that only we read so far. */
+  /**
+   * The response stream that we are reading, as long as the client has got none of it.
+   * @type {import('node:stream').Readable | undefined}
+   */
   #source;
-  /** Whether the next payload belongs to a response of ours, which need not be read. */
+  /** Whether the next payload is a replay or a refusal from begin(), which we need not read. */
   #expectsOurs = false;
   #showTruth = () => {};
 
@@ -159,7 +177,10 @@ class HeldReply {
     });
   }
 
-  /** The onSend hooks follow. No plugin can put its hook first, so we note what precedes them. */
+  /**
+   * Notes the headers just before the onSend hooks run, so that we can tell which headers the hooks
+   * add. Our own hook cannot do so, because a plugin cannot put its hook first.
+   */
   noteHeaders() {
     this.#beforeHooks = this.#reply.getHeaders();
   }
@@ -192,7 +213,8 @@ class HeldReply {
 
   reset() {
     const reply = this.#reply;
-    // After its handlerTimeout, Fastify takes no other response, so ours goes out in that one.
+    // After handlerTimeout, Fastify accepts no second response. So we keep the timeout's response
+    // waiting, and send() replaces its content.
     if (this.#early) return;
     this.#replaceWith(undefined);
     this.#showTruth();
@@ -202,7 +224,8 @@ class HeldReply {
   }
 
   /**
-   * Passes a response of ours through the earlier onSend hooks, which add headers to each response.
+   * Starts to send a replay or a refusal, so that it passes through the earlier onSend hooks, which
+   * add headers to each response.
    * @param {Response} ours
    */
   begin(ours) {
@@ -212,18 +235,20 @@ class HeldReply {
   }
 
   /**
-   * Takes the payload of a response.
+   * Receives a payload from our onSend hook, and holds it back until send().
    * @param {any} payload
    * @param {Send} send
    */
   give(payload, send) {
     const reply = this.#reply;
     const canReplace = Boolean(this.#source) && canBeTimeout(reply.statusCode);
-    // The first response counts, but a timeout ends a stream that the client has not got yet.
+    // Ignore the response of an abandoned attempt, and any second response. Only a timeout can
+    // replace the first response, if that is a stream of which the client has got nothing yet.
     if (isStale() || (this.#given && !canReplace)) return;
     const kind = kindOf(payload);
     if (kind === 'invalid' || !hasValidHeaders(reply)) {
-      // Fastify fails before the commit, or a later hook repairs it. We hold either on reply.raw.
+      // Pass an invalid response on, so that Fastify fails before the commit, or a later hook
+      // repairs the response. In both cases we hold back the result on reply.raw.
       send(null, payload);
       return;
     }
@@ -277,12 +302,14 @@ class HeldReply {
     if (this.#raw.hasBegun && !this.#hasOwnCommits) throw new Error(STREAMED);
     if (waiting.kind !== 'stream') return { status, headers, body: payload || undefined };
     if (this.#isKeyed) return { status, headers, ...(await this.#read(payload, waiting)) };
-    payload.on?.('error', () => {}); // Fastify begins to listen only after the commit
+    // Fastify adds its error listener only after the commit. Until then, an error of the stream
+    // would end the process.
+    payload.on?.('error', () => {});
     return { status, headers, body: payload, isStream: true };
   }
 
   /**
-   * Reads a stream to its end. With own commits, a slow one reaches the client meanwhile.
+   * Reads a stream to its end. With own commits, a slow stream reaches the client meanwhile.
    * @param {unknown} stream
    * @param {Waiting} waiting
    * @returns {Promise<Pick<Response, 'body' | 'isSent' | 'isIncomplete'>>}
@@ -319,12 +346,13 @@ class HeldReply {
     }
     this.#raw.release();
     if (final.isSent || !given) return;
-    // What the handler has set after its response would not have reached the client.
+    // Drop the headers that the handler set after it responded. Without this package, they would
+    // not have reached the client either.
     restoreHeaders(reply, given.headers);
     const headers = final.isOurs
       ? withEarlierCookies(final.headers, this.#before.headers)
       : final.headers;
-    // Fastify would add a cookie to those that it has.
+    // Remove each header first, because Fastify appends to Set-Cookie instead of replacing it.
     for (const name of Object.keys(headers)) reply.removeHeader(name);
     reply.code(final.status).headers(headers).headers(given.ofHooks);
     if (final.isStream) {
@@ -332,14 +360,15 @@ class HeldReply {
       return;
     }
     const kind = final.isOurs ? likelyKindOf(final) : given.kind;
-    // The server may have written the body in another way.
+    // PostgreSQL may have reformatted a JSON body, which changes its length.
     if (reply.hasHeader('content-length'))
       reply.header('content-length', String(Buffer.byteLength(final.body ?? '')));
-    // Fastify gives a whole body a length, and a response must not have both.
+    // Fastify adds Content-Length to a body that is not a stream, and a response must not have both
+    // that header and Transfer-Encoding.
     if (kind !== 'stream' && reply.hasHeader('transfer-encoding'))
       reply.removeHeader('transfer-encoding');
     if (this.#isKeyed) keepLatin1(reply);
-    // If a hook passes on undefined, Fastify keeps the payload that it has.
+    // If a hook passes on undefined, Fastify keeps the previous payload, so removing it takes null.
     const nothing = given.payload === undefined ? undefined : null;
     given.send(null, payloadOf(final.body, kind) ?? nothing);
   }

@@ -2,9 +2,9 @@
 // Lets a keyed handler run to its end after its client has hung up, so that the retry
 // gets a response.
 //
-// Whatever tells a handler of a hang-up has learnt of it from the connection: the request, the
-// response, their signals, pipeline() and the package on-finished. So we postpone the events of the
-// connection, and let it look open, until the handler has responded.
+// A handler can learn of a hang-up from the request, the response, their signals, pipeline() and
+// the package on-finished. All of these rely on the connection. So we postpone the connection's
+// events, and make it look open, until the handler has responded.
 const { Duplex } = require('node:stream');
 const { intercept, pin } = require('./overrides.js');
 
@@ -12,7 +12,8 @@ const { intercept, pin } = require('./overrides.js');
 /** @typedef {import('../http/messages.js').Request} Request */
 /** @typedef {import('../http/messages.js').Socket} Connection a socket, or a stream of HTTP/2 */
 
-// A client with a key hangs up in order to retry, so its handler gets the time that a bank needs.
+// How many milliseconds a handler gets to finish after its client has hung up. A client with a key
+// hangs up in order to retry, so the limit allows for a slow service such as a bank.
 const PATIENCE_WITH_KEY = 300_000;
 
 const EVENTS_OF_SOCKET = ['end', 'error', 'close'];
@@ -32,7 +33,8 @@ const OPEN_SOCKET = {
 const hiddenConnections = new WeakMap();
 
 /**
- * In HTTP/2 the stream is what a client closes, and the socket of a request is only a proxy for it.
+ * Returns what closes when the client hangs up: the socket in HTTP/1, and the stream in HTTP/2,
+ * where request.socket is only a proxy for the stream.
  * @param {any} request of Node
  * @returns {Connection}
  */
@@ -40,8 +42,8 @@ const connectionOf = (request) =>
   request.httpVersionMajor === 2 ? request.stream : request.socket;
 
 /**
- * Adapters for AWS Lambda and for tests have a plain object in place of a socket, or nothing.
- * No client can hang up there.
+ * Whether a client can hang up on this connection. Adapters for AWS Lambda and for tests have a
+ * plain object in place of a socket, or nothing.
  * @param {unknown} connection
  * @returns {boolean}
  */
@@ -56,7 +58,10 @@ function isWhole({ httpVersionMajor, complete, stream, headers }) {
   return stream.endAfterHeaders || stream.readableEnded || headers['content-length'] === '0';
 }
 
-/** A connection that looks open. Several requests share it if their client pipelines them. */
+/**
+ * Makes a client's connection look open, and postpones its closing events. Several requests share
+ * one instance if their client pipelines them.
+ */
 class HiddenConnection {
   #connection;
   /** @type {Set<object>} */
@@ -80,7 +85,8 @@ class HiddenConnection {
       intercept(connection, 'emit', (emit, event) =>
         events.includes(event) ? this.#postpone(emit) : emit(),
       ),
-      // Node itself relies on these members of a stream, so hideOnMessages() covers HTTP/2.
+      // Node itself relies on an HTTP/2 stream's members, such as "destroyed", so we must not fake
+      // them. hideOnMessages() gives the handler a proxy instead.
       pin(connection, isStream ? {} : OPEN_SOCKET),
     ];
     hiddenConnections.set(connection, this);
@@ -109,15 +115,16 @@ class HiddenConnection {
       this.isGone = true;
       for (const listener of [...this.listeners]) listener();
     }
-    // A body that breaks off starts no handler, and we are waiting for its end ourselves.
+    // Do not hide the hang-up from a request with an incomplete body. Its handler has not started,
+    // and our own code that reads the body has to learn that no more will come.
     for (const request of this.#requests) if (!isWhole(request)) this.remove(request);
     return true;
   }
 }
 
 /**
- * Calls a function when the client has gone, even if that is hidden. Returns the function that ends
- * the watch.
+ * Calls a function when the client has gone, even if the hang-up is hidden from the handler.
+ * Returns the function that stops watching.
  * @param {Request} request
  * @param {() => void} call
  */
@@ -135,8 +142,9 @@ function whenGone(request, call) {
 }
 
 /**
- * Hides what does not follow from the events of the connection: the socket of HTTP/2, and a hang-up
- * that Node has reported before the request reached us. Returns the functions that end this.
+ * Hides a hang-up on the request and the response themselves, where postponing events is not
+ * enough: in HTTP/2, and if Node reported the hang-up before the request reached us. Returns the
+ * functions that undo this.
  * @param {NodeResponse} response
  * @param {boolean} isGone already
  */
@@ -158,8 +166,8 @@ function hideOnMessages(response, isGone) {
 }
 
 /**
- * Hides from the handler that its client has gone. Returns the function that ends this, and emits
- * the events that were postponed.
+ * Hides from the handler that its client has gone. Returns a function that stops hiding the
+ * hang-up, and emits the postponed events.
  * @param {NodeResponse} response
  * @param {() => void} [onHangUp] called at once if the client has gone already
  */
@@ -168,7 +176,7 @@ function hideHangUp(response, onHangUp = () => {}) {
   const request = response.req;
   const connection = connectionOf(request);
   if (!isReal(connection)) return () => {};
-  // A socket forgets the address of its client when it closes, unless somebody has asked for it.
+  // Read remoteAddress now, so that Node caches it. A closed socket can no longer look it up.
   void request.socket.remoteAddress;
   const hidden =
     hiddenConnections.get(connection) ??
@@ -182,17 +190,19 @@ function hideHangUp(response, onHangUp = () => {}) {
 }
 
 /**
- * Gives a request a signal that does not fire if the client hangs up. The signal of a web Request
- * has no connection that we could hide. Returns the function that ends this, after which the signal
- * follows the original.
+ * Replaces request.signal with a signal that does not fire when the client hangs up. A web Request
+ * needs this, because it has no connection that we could hide. Returns a function that makes the
+ * new signal follow the original again, or fires it at once if we have given up on the handler.
  * @param {Request} request
- * @param {boolean} hasOwnCommits then nothing else ends a handler that waits only for its signal
+ * @param {boolean} hasOwnCommits if true, the signal fires PATIENCE_WITH_KEY after a hang-up,
+ *   because nothing else would end a handler that waits only for its signal
  * @returns {((hasGivenUp: boolean) => void) | undefined} nothing if the request has no signal
  */
 function hideAbort(request, hasOwnCommits) {
   /** @type {any} */
   const owner = request.asked?.[0] ?? request;
-  // In Express and Fastify, a signal that the application has put on the request is its own affair.
+  // In Express and Fastify, leave a signal alone that the application itself has put on the
+  // request.
   if (!request.isWeb && Object.hasOwn(owner, 'signal')) return undefined;
   const original = owner.signal;
   if (typeof original?.addEventListener !== 'function') return undefined;
@@ -204,7 +214,7 @@ function hideAbort(request, hasOwnCommits) {
     configurable: true,
   });
   const fire = () => controller.abort(original.reason);
-  // Fastify's handlerTimeout is the application's own time limit, and no hang-up.
+  // Fastify's handlerTimeout is the application's own time limit, not a hang-up, so pass it on.
   whenAborted(original, () => {
     if (original.reason?.code === 'FST_ERR_HANDLER_TIMEOUT') fire();
   });

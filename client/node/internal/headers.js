@@ -5,8 +5,8 @@
 /** @typedef {import('../http/messages.js').NodeResponse} NodeResponse */
 
 /**
- * Whether an ETag is the weak one that Express makes of each body: its length and its SHA-1. The
- * server may write the body in another way.
+ * Whether an ETag is the weak one that Express computes from the length and SHA-1 of each body.
+ * Such an ETag no longer fits if PostgreSQL reformats the body.
  * @param {unknown} etag
  * @param {Buffer | string} [body]
  */
@@ -16,8 +16,8 @@ function isETagOfExpress(etag, body = '') {
 }
 
 /**
- * The headers that a handler has added to those that were there, except the length. The type
- * belongs to the body, whoever has set it.
+ * Returns the headers that a handler has added or changed, without Content-Length. Content-Type is
+ * always included, whoever has set it, because it describes the body.
  * @param {Record<string, unknown>} headers
  * @param {Record<string, unknown>} before
  */
@@ -33,13 +33,15 @@ function addedHeaders(headers, before) {
 }
 
 /**
- * A copy of the values of Set-Cookie, because Node and Fastify add to the array that they have.
+ * Returns a copy of the values of Set-Cookie, because Node and Fastify append to the original
+ * array.
  * @param {Record<string, unknown>} headers
  */
 const cookiesIn = (headers) => [headers['set-cookie'] ?? []].flat().map(String);
 
 /**
- * The headers of a replay, whose cookies must not displace those that earlier middleware has set.
+ * Returns the headers of a replay, with the cookies of earlier middleware added to Set-Cookie.
+ * Otherwise the replay's cookies would replace them.
  * @param {Headers} headers
  * @param {Record<string, unknown>} before
  * @returns {Headers}
@@ -60,13 +62,15 @@ function setHeaders(response, headers) {
 }
 
 /**
- * Leaves a response with these headers alone. Those that it has already keep their spelling.
+ * Replaces all headers of a response with the given ones. A header that does not change keeps the
+ * capitalization of its name.
  * @param {NodeResponse} response
  * @param {import('node:http').OutgoingHttpHeaders} headers with names in lower case
  */
 function replaceHeaders(response, headers) {
   for (const name of response.getHeaderNames()) {
-    // After a removal of Content-Length, Node would send even an empty body in chunks.
+    // Remove only what has to go. Once Content-Length has been removed, Node would send even an
+    // empty body in chunks.
     if (!(name in headers)) response.removeHeader(name);
   }
   const changed = Object.entries(headers).filter(([name, old]) => response.getHeader(name) !== old);
@@ -74,7 +78,7 @@ function replaceHeaders(response, headers) {
 }
 
 /**
- * Takes the arguments of writeHead(), and sends nothing.
+ * Applies the arguments of writeHead() to the response, but sends nothing.
  * @param {NodeResponse} response
  * @param {number} status
  * @param {any[]} rest a reason, the headers, or both
@@ -96,9 +100,9 @@ function applyHead(response, status, rest) {
 }
 
 /**
- * Node reads a file name as UTF-8 if it knows the length of the body at that moment, which changes
- * its bytes. So this writes such a head before the body, with the length last.
- * Returns the body to send.
+ * Protects a non-ASCII file name in Content-Disposition. If Node already knows the body's length
+ * when it writes that header, it decodes the name as UTF-8, which changes its bytes. So this
+ * function writes the headers before the body, with Content-Length last. Returns the body to send.
  * @param {NodeResponse} response
  * @param {Buffer | string | undefined} body
  */

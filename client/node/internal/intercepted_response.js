@@ -1,6 +1,6 @@
 'use strict';
-// What a handler sees of Node's ServerResponse while we hold its response back. HeldResponse and
-// RecordedResponse share it, and differ in what they do with the body.
+// Controls what a handler sees of Node's ServerResponse while we hold its response back.
+// HeldResponse and RecordedResponse both use this class, and differ in what they do with the body.
 const { isUint8Array } = require('node:util/types');
 const { scope } = require('../scope.js');
 const { hideHangUp } = require('./hang_up.js');
@@ -19,14 +19,15 @@ const { isInTimer } = require('./timeouts.js');
 /** @typedef {import('../http/messages.js').Response} Response */
 /**
  * @typedef {object} Listeners
- * @property {(error: unknown) => void} onBreak the application destroys a response before its end
+ * @property {(error: unknown) => void} onBreak called if the application destroys the response
+ *   before its end
  * @property {() => void} [onHangUp]
  */
 
 const DESTROYED = 'pg-idempotency: the handler has closed its connection without a response.';
 
 /**
- * Throws as Node does for a part of a body that it cannot send.
+ * Throws the same error as Node if a chunk of the body has a type that Node cannot send.
  * @param {unknown} chunk
  */
 function checkChunk(chunk) {
@@ -36,7 +37,7 @@ function checkChunk(chunk) {
 }
 
 /**
- * Throws as Node does for a status that it cannot send. Node would do so only after the commit.
+ * Throws the same error as Node for an invalid status. Node would notice only after the commit.
  * @param {number} status
  */
 function checkStatus(status) {
@@ -51,9 +52,15 @@ class InterceptedResponse {
   #onBreak;
   /** @type {(() => void)[]} */
   #undoings = [];
-  /** @type {(() => void)[]} They undo what tells the handler that it has responded. */
+  /**
+   * Functions that undo the faked values of headersSent and writableEnded.
+   * @type {(() => void)[]}
+   */
   #progress = [];
-  /** @type {import('node:http').OutgoingHttpHeaders | undefined} All headers, at the end. */
+  /**
+   * All headers at the time when the handler ended its response.
+   * @type {import('node:http').OutgoingHttpHeaders | undefined}
+   */
   #lastHeaders;
   /** @type {(() => unknown)[]} The calls of destroy() that wait until the response has left. */
   #delayed = [];
@@ -62,7 +69,7 @@ class InterceptedResponse {
 
   /**
    * @param {NodeResponse} response
-   * @param {boolean} isKeyed without a key, the handler learns of a hang-up
+   * @param {boolean} isKeyed if true, a client's hang-up is hidden from the handler
    * @param {Listeners} listeners
    */
   constructor(response, isKeyed, { onBreak, onHangUp }) {
@@ -79,7 +86,7 @@ class InterceptedResponse {
   }
 
   /**
-   * Takes the arguments of writeHead(), and sends nothing.
+   * Applies the arguments of writeHead() to the response, but sends nothing.
    * @param {number} status
    * @param {any[]} rest a reason, the headers, or both
    */
@@ -97,30 +104,33 @@ class InterceptedResponse {
     if (!response.headersSent) this.#progress.push(pin(response, { headersSent: true }));
   }
 
-  /** Before a part of the body. Some middleware adds its headers in writeHead(). */
+  /**
+   * Calls writeHead() before the first chunk of the body, as Node does, because some middleware
+   * adds its headers there.
+   */
   beginHead() {
     if (!this.hasHead) this.#response.writeHead(this.#response.statusCode);
   }
 
-  /** The handler has ended its response, and later changes of the headers do not count. */
+  /** Notes that the handler has ended its response. Later changes of the headers do not count. */
   takeEnd() {
     this.#lastHeaders = this.#response.getHeaders();
     this.showHeadAsSent();
     this.#progress.push(pin(this.#response, { writableEnded: true }));
   }
 
-  /** Lets the response say what has really been sent. */
+  /** Stops faking headersSent and writableEnded, so that they show what has really been sent. */
   hideProgress() {
     for (const undo of this.#progress.splice(0)) undo();
   }
 
-  /** Lets somebody else begin the response, with the headers that it has. */
+  /** Lets other code, such as an error handler, call writeHead() again. The headers stay set. */
   forgetHead() {
     this.hideProgress();
     this.hasHead = false;
   }
 
-  /** Makes the response as it was before the handler. */
+  /** Restores the status and the headers that the response had before the handler ran. */
   reset() {
     const response = this.#response;
     this.forgetHead();
@@ -130,7 +140,7 @@ class InterceptedResponse {
     Reflect.deleteProperty(response, 'statusMessage');
   }
 
-  /** From now on the response and its connection show the truth. */
+  /** Stops intercepting, so that the response and its connection show their real state again. */
   release() {
     this.hideProgress();
     for (const undo of this.#undoings.splice(0)) undo();
@@ -157,7 +167,8 @@ class InterceptedResponse {
     const response = this.#response;
     const { body } = final;
     this.setHead(final);
-    // The server may have written the body in another way, and a body in chunks has no length.
+    // PostgreSQL may have reformatted a JSON body, so set its length again. A chunked body must not
+    // have a length.
     const isChunked = response.hasHeader('Transfer-Encoding') || response.hasHeader('Trailer');
     if (isChunked) response.removeHeader('Content-Length');
     else if (body?.length) response.setHeader('Content-Length', Buffer.byteLength(body));
@@ -165,8 +176,10 @@ class InterceptedResponse {
   }
 
   /**
-   * If a handler throws after its head seems to be sent, Express destroys the socket. A timer that
-   * destroys it is a time limit, which is like a hang-up, because the handler still runs.
+   * Intercepts destroy() of the response and its socket, to notice a handler that has failed. For
+   * example, Express destroys the socket if a handler throws after the headers seem to be sent. A
+   * call from a timer is a time limit instead, and counts as a hang-up, because the handler still
+   * runs.
    */
   #watchDestroy() {
     const response = this.#response;
@@ -192,7 +205,8 @@ class InterceptedResponse {
    * @param {boolean} isOfHandler
    */
   #destroy(destroy, error, isOfHandler) {
-    // Without us, a response that has ended would have left by now.
+    // The handler has ended its response, which would have been sent by now without this package.
+    // So delay destroy() until we have sent the response.
     if (this.#lastHeaders) {
       this.#delayed.push(destroy);
       return;

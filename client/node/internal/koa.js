@@ -1,6 +1,6 @@
 'use strict';
-// Koa: protects all that follows a middleware. Koa writes its response to Node's ServerResponse
-// after the last middleware has returned, so we hold it back there, as in Express.
+// The adapter for Koa, a middleware that protects everything after it. Koa writes its response to
+// Node's ServerResponse after all middleware has returned, so we hold it back there, as in Express.
 const { isUtf8 } = require('node:buffer');
 const { brotliDecompressSync, unzipSync } = require('node:zlib');
 const { Exchange, isProtected, isWrite } = require('../exchange.js');
@@ -29,7 +29,8 @@ const DECODERS = new Map([
 ]);
 
 /**
- * A request with the members that an exchange reads in one of Express.
+ * Builds a stand-in for the request from Koa's context, with the members that Exchange reads from a
+ * request of Express.
  * @param {any} ctx
  * @returns {any}
  */
@@ -44,11 +45,11 @@ function standInFor(ctx) {
     files,
     raw: ctx.req,
     asked: [ctx],
-    // A parser that runs too late still sets it, and the exchange warns of that.
+    // This is a getter because a body parser may run after us, and Exchange then warns of that.
     get body() {
       return ctx.request.body;
     },
-    // @koa/router sets it when it has found the route.
+    // This is a getter because @koa/router sets routerPath only when it has found the route.
     get route() {
       return { path: ctx.routerPath };
     },
@@ -56,8 +57,8 @@ function standInFor(ctx) {
 }
 
 /**
- * If a stream fails after its first part, Koa 2 leaves the response open,
- * and so the key would be too.
+ * Destroys the response if the stream in ctx.body fails after its first chunk. Koa 2 would leave
+ * the response open, and so the key would never be closed.
  * @param {any} ctx
  */
 function breakWithBody({ body, res }) {
@@ -68,7 +69,8 @@ function breakWithBody({ body, res }) {
 }
 
 /**
- * The value that ctx.body probably had before Koa serialized it, and a middleware compressed it.
+ * Guesses from the stored bytes which value ctx.body had before Koa serialized it and a middleware
+ * compressed it.
  * @param {any} response of Koa, which has the headers of these bytes
  * @param {Buffer} stored
  * @returns {unknown}
@@ -87,9 +89,10 @@ function likelyBodyOf(response, stored) {
 }
 
 /**
- * Shows earlier middleware a response of ours, so that a header such as a signature fits its body.
- * A stored body has passed through that middleware already. So ctx.body keeps its value if one
- * middleware wraps it again, and the next one still sees what the client will get.
+ * Puts a replay or a refusal into Koa's context, so that earlier middleware can compute a header
+ * from it, such as a signature. A stored body has already passed through that middleware, so
+ * ctx.body ignores assignments: if one middleware wraps the body again, the next one still sees
+ * what the client will get.
  * @param {any} ctx
  * @param {Response} ours
  */
@@ -101,7 +104,8 @@ function show(ctx, { status, headers, body }) {
 }
 
 /**
- * Runs later middleware, and lets earlier middleware go on. Ends after Koa has ended the response.
+ * Runs the later middleware in the exchange, and then lets the earlier middleware continue.
+ * Resolves after Koa has ended the response.
  * @param {Exchange} exchange
  * @param {any} ctx
  * @param {Chain} chain
@@ -131,14 +135,15 @@ async function handle(exchange, ctx, { next, resolve, reject }) {
   const adapter = {
     held,
     run(_, onError) {
-      // With own commits, Koa goes on after a response as it would without a key.
+      // With own commits, an error after the response goes straight to Koa, as without a key.
       const isOver = () => exchange.hasOwnCommits && ctx.res.writableEnded;
       next().then(resume, (error) => (isOver() ? fail(error) : onError(error)));
     },
     fail,
     skip(ours, done) {
       if (hasResumed || held.hasEnded) return done();
-      // Earlier middleware has to go on: it logs, renews sessions, and removes temporary files.
+      // Earlier middleware has to continue even if the handler is skipped, because it logs, renews
+      // sessions, and removes temporary files.
       show(ctx, ours);
       return resume();
     },

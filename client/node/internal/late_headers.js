@@ -1,7 +1,7 @@
 'use strict';
-// Koa sends its response after all middleware has returned, so earlier middleware can still add
-// headers, such as a renewed token. Those belong to each request: they are not stored, and a replay
-// gets the current ones.
+// Separates the handler's headers from late ones in Koa. Koa sends its response after all
+// middleware has returned, so earlier middleware can still add headers, such as a renewed token.
+// These late headers belong to a single request: they are not stored, and a replay gets fresh ones.
 const { cookiesIn, withEarlierCookies } = require('./headers.js');
 
 /** @typedef {import('../http/messages.js').Headers} Headers */
@@ -9,18 +9,21 @@ const { cookiesIn, withEarlierCookies } = require('./headers.js');
 /** @typedef {import('../http/held.js').HeldResponse} HeldResponse */
 /** @typedef {import('../http/recorded.js').RecordedResponse} RecordedResponse */
 
-// We store the status and the body as earlier middleware leaves them, so what describes them counts
-// as the handler's.
+// We store the status and the body as earlier middleware leaves them. These headers describe that
+// status and body, so they are stored too, even if they were set late.
 const DESCRIBES_RESPONSE = new RegExp(
   '^(content-(digest|disposition|encoding|language|location|range|type)|' +
     'etag|last-modified|location|repr-digest|transfer-encoding)$',
 );
 
-/** Holds back a response, and tells the headers of the handler from later ones. */
+/** Holds back a response, and separates the handler's headers from those that are set later. */
 class WithoutLateHeaders {
   #held;
   #response;
-  /** @type {Headers | undefined} They exist once earlier middleware goes on. */
+  /**
+   * The headers that the handler has set. Undefined until endHandler().
+   * @type {Headers | undefined}
+   */
   #ofHandler;
   /** @type {string[]} The headers that Koa takes from the handler's error. */
   #ofError = [];
@@ -47,7 +50,7 @@ class WithoutLateHeaders {
   }
 
   /**
-   * From now on, earlier middleware sets the headers.
+   * Notes the handler's headers. Any header that is set afterwards comes from earlier middleware.
    * @param {any} [error] that the handler has thrown
    */
   endHandler(error) {
@@ -80,7 +83,7 @@ class WithoutLateHeaders {
       final.headers,
       this.#response.getHeaders(),
     );
-    // The headers that describe Koa's body must not describe ours.
+    // Reset first, so that headers about the body that Koa wrote do not stay on our response.
     this.#held.reset();
     this.#held.send({
       ...final,
@@ -90,7 +93,7 @@ class WithoutLateHeaders {
   }
 
   /**
-   * Keeps the late headers, and returns those to store.
+   * Moves the late headers to #late, and returns the headers to store.
    * @param {Headers} all
    */
   #separate(all) {
@@ -101,7 +104,8 @@ class WithoutLateHeaders {
     for (const [name, value] of Object.entries(all)) {
       const isKept = DESCRIBES_RESPONSE.test(name) || this.#ofError.includes(name);
       if (!isKept && String(value) !== String(ofHandler[name])) this.#late[name] = value;
-      // A session writes the handler's changes late. Only the rule replayCookies stores a cookie.
+      // Keep late cookies, because session middleware writes the handler's changes only after the
+      // handler. A cookie is still stored only if the rule replayCookies names it.
       if (isKept || name === 'set-cookie') stored[name] = value;
       else if (name in ofHandler) stored[name] = ofHandler[name];
     }

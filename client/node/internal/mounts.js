@@ -1,12 +1,14 @@
 'use strict';
-// An application can be mounted below a path prefix that its own code does not know. These
-// functions count the segments of that prefix, so that the option routes can match the path without
-// it. A request that has never met the package lacks the member "asked", so its prefix is unknown.
+// Counts the segments of the path prefix below which an application is mounted. The application's
+// own code does not know that prefix, so patterns in the option routes also match the path without
+// it. In Koa and Hono, the prefix is known only for a request that has reached our middleware,
+// which builds the stand-in with the member "asked".
 const { segmentsOf } = require('../exchange/route.js');
 
 /** @typedef {import('../exchange.js').Shared} Shared */
 
-// A list of paths, a wildcard or an optional part leaves the number of segments open.
+// A mount point with a list of paths, a wildcard or an optional part has no fixed number of
+// segments.
 const HAS_VARIABLE_LENGTH = /[,?*+{(\\]/;
 
 /** @param {string} [pattern] of a mount point */
@@ -14,13 +16,15 @@ const depthOf = (pattern = '') =>
   HAS_VARIABLE_LENGTH.test(pattern) ? 0 : segmentsOf(pattern).length;
 
 /**
- * A router is part of its application, so the mount path of a router does not count.
+ * Counts the segments of an Express application's mount path. The mount path of a router does not
+ * count, because a router is part of its application.
  * @param {any} request
  */
 const depthInExpress = ({ app }) => (typeof app?.path === 'function' ? depthOf(app.path()) : 0);
 
 /**
- * koa-mount takes the prefix out of ctx.path.
+ * Counts the segments of the prefix in Koa. koa-mount removes the prefix from ctx.path, but not
+ * from ctx.originalUrl.
  * @param {any} request
  */
 function depthInKoa({ asked }) {
@@ -29,7 +33,8 @@ function depthInKoa({ asked }) {
 }
 
 /**
- * The running route is our middleware, so its base path is that of the application that uses us.
+ * Counts the segments of the prefix in Hono. The route at routeIndex is our own middleware, so its
+ * basePath is the prefix of the application that uses the middleware.
  * @param {any} request
  */
 function depthInHono({ asked }) {
@@ -38,7 +43,7 @@ function depthInHono({ asked }) {
 }
 
 /**
- * Returns a copy whose rules also match the path below the prefix.
+ * Returns a copy of `shared` whose route patterns also match the path without the prefix.
  * @param {Shared} shared
  * @param {(request: import('../http/messages.js').Request) => number} depthIn
  * @returns {Shared}

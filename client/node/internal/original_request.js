@@ -1,6 +1,7 @@
 'use strict';
-// Koa and keyed() give an exchange a stand-in for their request. The options of the application
-// expect the real one, which the stand-in keeps in its member "asked".
+// Passes the original request to option functions such as principal(). The Koa adapter and keyed()
+// give Exchange a stand-in that looks like a request of Express. The stand-in keeps the arguments
+// that the option functions expect in its member "asked".
 
 /** @typedef {import('../exchange.js').Shared} Shared */
 
@@ -14,7 +15,8 @@ const CALLBACKS = /** @type {const} */ ([
 ]);
 
 /**
- * Returns a copy whose options call the functions of the application with those arguments.
+ * Returns a copy of `shared` whose option functions take a stand-in, and call the application's
+ * functions with the original arguments.
  * @param {Shared} shared
  * @returns {Shared}
  */

@@ -1,5 +1,6 @@
 'use strict';
-// Replaces members of one object for a while. Each function returns the function that undoes it.
+// Temporarily replaces members of an object. pin() and intercept() each return a function that
+// undoes the replacement.
 
 /**
  * @param {object} object
@@ -12,7 +13,8 @@ function putBack(object, name, own) {
 }
 
 /**
- * Lets members keep these values. What is assigned meanwhile counts afterwards.
+ * Fixes members of an object at the given values. A value that is assigned meanwhile takes effect
+ * when the members are restored.
  * @param {object} object
  * @param {Record<string, unknown>} values
  */
@@ -37,8 +39,9 @@ function pin(object, values) {
 }
 
 /**
- * Sends the calls of a method to a function. If somebody has wrapped the method again meanwhile,
- * their wrapper stays, and ours only passes each call on.
+ * Routes the calls of a method to handle(), which can call the original with proceed(). If other
+ * code wraps the method again before we undo this, its wrapper stays in place, and our wrapper only
+ * passes each call on.
  * @param {any} object
  * @param {string} name
  * @param {(proceed: () => unknown, ...args: any[]) => unknown} handle

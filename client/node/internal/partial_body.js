@@ -1,14 +1,15 @@
 'use strict';
-// Finds out whether a parser has kept a part of a body to itself, such as the files of an upload.
-// The fingerprint then lacks that part, so a request with another file would get a replay.
+// Detects that a body parser has left only a part of the body on the request, such as an upload
+// without its files. The fingerprint then lacks the rest, so a request with another file would get
+// a replay.
 const { boundaryOf } = require('../fingerprint/parts.js');
 const { hasOnlyParsedBody } = require('../http/body.js');
 const { isFieldOfFastify, jsonOf, parsedForm } = require('../http/parsed.js');
 
 /** @typedef {import('../http/messages.js').Request} Request */
 
-// What a client can add to a part without sending more content, such as its type. It is also more
-// than a browser sends for a file input that was left empty.
+// How many bytes of extra headers, such as Content-Type, we allow for each part of an upload. This
+// is also more than a browser sends for a file input that was left empty.
 const SLACK_PER_PART = 200;
 
 /**
@@ -20,8 +21,8 @@ const lengthOf = (boundary, { name, size }) =>
   `--${boundary}\r\nContent-Disposition: form-data; name="${name}"\r\n\r\n\r\n`.length + size;
 
 /**
- * Whether the parser would show us a file: multer, formidable or @fastify/multipart. The body of
- * multer has no prototype.
+ * Whether the body was parsed by multer, formidable or @fastify/multipart, which leave uploaded
+ * files where we find them. We recognize multer by its body, which has no prototype.
  * @param {any} request
  */
 const showsFiles = ({ body, files }) =>
@@ -30,7 +31,8 @@ const showsFiles = ({ body, files }) =>
   Object.values(body).flat().some(isFieldOfFastify);
 
 /**
- * Whether the parts that we see leave room for one more in the length of the upload.
+ * Whether an upload seems to have a part that we cannot see, because its Content-Length exceeds the
+ * visible parts by enough for another part.
  * @param {Request} request
  */
 async function lacksPart(request) {
@@ -51,7 +53,8 @@ async function lacksPart(request) {
 }
 
 /**
- * Call it before the handler, which can change the body.
+ * Whether the parser seems to have left only a part of the body on the request. Call this function
+ * before the handler, which can change the body.
  * @param {Request} request
  */
 async function isSeenInPart(request) {

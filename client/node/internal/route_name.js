@@ -1,26 +1,29 @@
 'use strict';
-// The name of a route in the log. It is a pattern of the option routes that matches this route, so
-// that an operator can copy it into a rule.
+// Names a route for the log, such as "POST /orders/:id". The name is a valid pattern for the option
+// routes, so that an operator can copy it into a rule.
 const { unescape } = require('node:querystring');
 
-// Routers also serve a target that begins with a host, or ends with a fragment.
+// Matches what surrounds the path in a request target: scheme and host, query, and fragment.
+// Routers also serve a target that has a host or a fragment.
 const AROUND_PATH = /^[a-z]+:\/\/[^/?#]*|[?#].*/gis;
-// The regular expression that limits a parameter, in Express 4, Fastify and Hono.
+// Matches a parameter's constraint in Express 4, Fastify and Hono, such as (\d+) in :id(\d+).
 const CONSTRAINT = /(?<=:\w+)(\(.*?\)|\{[^/.].*?\})(?=\/|$)/g;
 // A pattern with an optional part or a wildcard.
 const HAS_VARIABLE_LENGTH = /[?*+{]/;
 // A pattern that ends with a wildcard, and has a segment before it.
 const WITH_REST = /^(.*[^/])\/+(?:\*\w*|\{\*\w+\})$/;
-// Express writes a literal colon as \: and Fastify as ::.
+// Matches a parameter such as :id, but not a literal colon, which is \: in Express and :: in
+// Fastify.
 const HAS_PARAMETER = /(?<![\\:]):\w/;
-// What the option routes would refuse in a pattern, or would take for a parameter.
+// Matches the characters that the option routes would refuse in a pattern, or would take for a
+// parameter.
 const SPECIAL = /^[:{<]|[*\s]/g;
 const EMAIL_ADDRESS = /\w(@|%40)\w/;
-// A word, an acronym or a number. A random text has many short ones.
+// Matches a word, an acronym or a number. A random token splits into many short such pieces.
 const PIECE = /[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+/g;
-// These have short pieces too, as in "addTagToPost" and "v1beta2".
+// Matches names such as "addTagToPost" and "v1beta2", which have short pieces but are not random.
 const CAMEL_CASE_OR_VERSION = /^([a-z]{3,}([A-Z][a-z]+)+|v\d+[a-z]+\d)$/;
-// A part of a slug, such as "contact", "über" or "v2".
+// Matches one word of a slug, such as "contact", "über" or "v2".
 const SLUG_WORD = /^[\p{Ll}\p{Lo}\p{M}]{0,15}\d{0,2}$/u;
 const SECRET_PARAMETER = /^:\w*(code|hash|key|password|secret|signature|token)/i;
 
@@ -34,8 +37,8 @@ const split = (path) => path.split('/').filter(Boolean);
 const sentSegmentsOf = (target) => split(target.replace(AROUND_PATH, ''));
 
 /**
- * Whether a text changes between lower case, upper case and digits more often than words do, or has
- * a longer run of letters.
+ * Whether a text looks like a random token: it changes between lower case, upper case and digits
+ * more often than words do, or has a run of more than 24 letters or digits.
  * @param {string} text
  */
 function looksRandom(text) {
@@ -46,7 +49,8 @@ function looksRandom(text) {
 }
 
 /**
- * A rule with a parameter in place of "oauth2" would cover other routes, so few segments are ids.
+ * Whether a segment of a path is an id. The test is strict, because a rule that had :id in place of
+ * a fixed segment such as "oauth2" would cover other routes too.
  * @param {string} segment
  */
 function isId(segment) {
@@ -56,7 +60,8 @@ function isId(segment) {
 }
 
 /**
- * A segment for which the framework has no pattern.
+ * Guesses the pattern for a segment for which the framework has none: ":id" if the segment looks
+ * like an id, and otherwise the segment itself, with special characters percent-encoded.
  * @param {string} segment
  */
 function guessed(segment) {
@@ -79,7 +84,8 @@ function translated(part, segment) {
 }
 
 /**
- * A framework's pattern can lack its mount path, so this fits it to the end of the path.
+ * Matches a framework's pattern against the end of the path, because the pattern can lack its mount
+ * path. Returns the segments of the route's name.
  * @param {unknown} pattern
  * @param {string[]} segments
  * @returns {string[] | undefined} nothing if the pattern does not fit
@@ -96,8 +102,9 @@ function fitted(pattern, segments) {
 }
 
 /**
- * A pattern that ends with a wildcard has to fit the start of the path. A wildcard alone stands for
- * a whole application, whose routes need names of their own.
+ * Matches a pattern that ends with a wildcard, such as /files/*, against the start of the path. A
+ * pattern that is only a wildcard does not count, because it stands for a whole application, whose
+ * routes need names of their own.
  * @param {unknown} pattern
  * @param {string[]} segments
  */
@@ -108,7 +115,8 @@ function fittedWithRest(pattern, segments) {
 }
 
 /**
- * SvelteKit, React Router, Next.js and a mount path of Express tell only the values of parameters.
+ * Rebuilds a pattern from a path and the values of its parameters: /orders/7 and { id: '7' } give
+ * /orders/:id. SvelteKit, React Router, Next.js and Express's mount paths tell us only the values.
  * @param {unknown} parameters
  * @param {string} path
  */
@@ -124,8 +132,8 @@ function patternWith(parameters, path) {
 }
 
 /**
- * Searches a router of Express, because a request knows neither the patterns of the mount paths,
- * nor its route before it has got there.
+ * Searches an Express router for the pattern of a route. A request does not know the patterns of
+ * its mount paths, and knows its route only after it has reached that route.
  * @param {any[]} stack of the router
  * @param {string} path below its mount path
  * @param {(route: any) => boolean} isWanted
@@ -155,7 +163,8 @@ function search(stack, path, isWanted) {
  * @returns {string[]}
  */
 function patternsInExpress({ app, idempotency, method, route }, segments, params) {
-  // A replay does not reach its route. A request that has missed us may belong to no route at all.
+  // A replayed request never reaches its route, so we accept the first route with its method. We do
+  // not guess for a request that has bypassed the package, because it may belong to no route.
   const isWanted = (/** @type {any} */ one) =>
     route ? one === route : idempotency && one.methods[method.toLowerCase()];
   const mount = app.path();
@@ -165,9 +174,11 @@ function patternsInExpress({ app, idempotency, method, route }, segments, params
     // The router of an application is "_router" in Express 4, and "router" in 5.
     patterns = search((app._router ?? app.router).stack, path, isWanted);
   } catch {
-    // Express cannot decode this path, or its router has changed. The route's own pattern remains.
+    // Express cannot decode this path, or the internals of its router have changed. Fall back on
+    // the route's own pattern.
   }
-  // A route with a wildcard that has passed the request on has lost its parameters.
+  // Use a pattern with a wildcard only if the request still has parameters. Without them, the
+  // wildcard route has passed the request on to other middleware.
   const hasRest = Boolean(route) && Object.keys(params ?? {}).length > 0;
   const whole = (patterns ?? []).map((pattern) => `${mount}/${pattern}`);
   return [...whole, route?.path].flat().filter((pattern) => hasRest || !WITH_REST.test(pattern));
@@ -191,7 +202,8 @@ function nameOf(request, params = request.params) {
 }
 
 /**
- * No rule is made of a page, so a page shows only what looks like words, and hides the rest.
+ * Whether a segment consists of ordinary words, and so may appear in the logged path. Nobody copies
+ * that path into a rule, so we can hide every doubtful segment.
  * @param {string} segment
  */
 function isSlug(segment) {
@@ -200,11 +212,11 @@ function isSlug(segment) {
 }
 
 /**
- * A name without a fixed segment does not say which page of a site is meant, so the log adds the
- * path, without its ids and tokens.
+ * Returns the path to log beside a name that has no fixed segment, such as "POST /:slug", because
+ * such a name does not say which page is meant. Ids and tokens in the path are hidden.
  * @param {string} name from nameOf()
  * @param {{ originalUrl?: string, url?: string }} request
- * @returns {string | undefined} nothing if the name says as much
+ * @returns {string | undefined} nothing if the path would add nothing to the name
  */
 function pageOf(name, { originalUrl, url = '' }) {
   const parts = split(name.slice(name.indexOf('/')));

@@ -1,8 +1,9 @@
 'use strict';
-// The responses that a handler of keyed() can throw. Each framework has its own form for them.
+// Recognizes the responses that a handler of keyed() can throw, such as a redirect. Each framework
+// represents them in its own way.
 
 /**
- * Some frameworks have classes of their own.
+ * Whether a value is a Response. instanceof would miss the Response classes of some frameworks.
  * @param {any} value
  * @returns {value is Response}
  */
@@ -13,7 +14,8 @@ const isResponse = (value) =>
 const isExceptionOfHono = (thrown) => typeof thrown?.getResponse === 'function';
 
 /**
- * In Remix a redirect is a Response, in SvelteKit an object, and in Next.js an error.
+ * Returns the status and the location of a thrown redirect. Remix throws a Response, SvelteKit a
+ * plain object, and Next.js an error with the member "digest".
  * @param {any} thrown
  * @returns {{ status: number, location?: string | null }}
  */
@@ -26,8 +28,8 @@ function targetOf(thrown) {
 }
 
 /**
- * A success that a handler throws, such as a redirect, does not undo its work. This throws
- * everything else again.
+ * Converts a thrown success, such as a redirect, to a Response, so that the handler's work commits.
+ * Any other value is thrown again.
  * @param {any} thrown
  * @param {any} context the first argument of the handler
  * @returns {Response}
@@ -46,13 +48,15 @@ function successOf(thrown, context) {
 }
 
 /**
- * The status that the framework will send. The status of any other error does not count, because
- * an error of another service can have a 429 that the client never sees.
+ * Returns the status that the framework will send for a thrown value. Only the frameworks' own
+ * error types count, and all others give 500, because an error from another service can have a
+ * status such as 429 that the client never sees.
  * @param {any} thrown
  * @returns {number}
  */
 function statusOf(thrown) {
-  if (isResponse(thrown)) return thrown.url ? 500 : thrown.status; // only fetch() sets a URL
+  // A Response with a URL came from fetch(), so its status is that of another service.
+  if (isResponse(thrown)) return thrown.url ? 500 : thrown.status;
   if (isExceptionOfHono(thrown)) return thrown.status ?? 500;
   if (thrown?.type === 'DataWithResponseInit') return thrown.init?.status ?? 500; // React Router
   const isOfSvelteKit = !(thrown instanceof Error) && thrown?.body !== undefined;

@@ -1,6 +1,7 @@
 'use strict';
-// Tells the response of a timeout from the handler's. After a timeout the handler still runs. Its
-// key is free, so the retry would repeat all that it commits from then on.
+// Distinguishes a response that a timeout sends from the handler's own response. After a timeout
+// the handler still runs, but its key is free, so a retry would repeat whatever the handler commits
+// from then on.
 const { executionAsyncResource } = require('node:async_hooks');
 const { current } = require('../transaction.js');
 
@@ -8,21 +9,24 @@ const { current } = require('../transaction.js');
 const isInTimer = () => executionAsyncResource().constructor?.name === 'Timeout';
 
 /**
- * An error handler may turn a timeout into any 5xx.
+ * Whether a timeout could have caused this status. An error handler may turn it into any 5xx.
  * @param {number} status
  */
 const canBeTimeout = (status) => status === 408 || status >= 500;
 
 /**
- * A handler may have raced its work against a timer. Only the status shows that the work goes on.
+ * Whether a handler's result reports a timeout. If the handler has raced its work against a timer,
+ * the status 408 or 504 is the only sign that the work is still running.
  * @param {any} result a response or an error
  */
 const isTimeoutResult = (result) => [408, 504].includes(result?.status);
 
 /**
- * Whether the caller responds for a handler. The timer of a middleware in front of the transaction
- * has another asynchronous context. That of a middleware inside of it responds from its callback.
- * @param {import('../transaction.js').Transaction | undefined} transaction that of the handler
+ * Whether the response that is being sent comes from a timeout, not from the handler. A timeout
+ * middleware that runs before ours responds in another asynchronous context than the handler's. One
+ * that runs after ours shares that context, but responds from a timer's callback.
+ * @param {import('../transaction.js').Transaction | undefined} transaction the handler's
+ *   transaction
  * @param {number} status
  */
 function isTimeoutResponse(transaction, status) {
@@ -31,8 +35,9 @@ function isTimeoutResponse(transaction, status) {
 }
 
 /**
- * For an error that a handler throws, or passes to next(). A promise or a router hands it on in a
- * later turn, so its status has to count too. Middleware such as connect-timeout uses a 503.
+ * Whether an error that a handler throws, or passes to next(), comes from a timeout. A promise or a
+ * router delivers the error after the timer's callback has returned, so we check the status too.
+ * Middleware such as connect-timeout uses a 503.
  * @param {any} error
  */
 function isTimeoutError(error) {

@@ -1,15 +1,16 @@
 'use strict';
-// When the outcome of a request with own commits has become unknown, and the line that lets a
-// person find that request.
+// Decides whether a request with own commits has left an unknown outcome, and writes the log line
+// with which a person can find that request.
 const { quoted, shown } = require('../log.js');
 const { documentOf } = require('../exchange/responses.js');
 
 /** @typedef {import('../store.js').Reply} Reply */
 
 /**
- * Follows "Events" in docs/protocol.md.
- * @param {import('../store.js').Closing} response what the close has told the server
- * @param {Reply | 'no_reply'} reply to the close
+ * Whether closing the key has left its outcome unknown, by the rules under "Events" in
+ * docs/protocol.md.
+ * @param {import('../store.js').Closing} response what we sent to idempotency_close
+ * @param {Reply | 'no_reply'} reply from idempotency_close
  */
 function isUnknownOutcome({ status = 500, temporary, marked, single_commit: isSingle }, reply) {
   if (reply === 'no_reply') return Boolean(marked);
@@ -20,7 +21,8 @@ function isUnknownOutcome({ status = 500, temporary, marked, single_commit: isSi
 }
 
 /**
- * The id of a guest is a credential, so the line has neither that id nor its hash.
+ * Returns the log line for an unknown outcome. The id of a guest is a credential, so the line has
+ * neither that id nor its hash.
  * @param {string} claim
  * @param {import('../store.js').Opening} opening
  */

@@ -1,6 +1,7 @@
 'use strict';
-// Names the writes with a key that succeed without having met the package. No adapter runs for such
-// a request, so this follows the requests of each HTTP server on which an adapter has run.
+// Warns of write requests that have a key and succeed without having reached this package. No
+// adapter runs for such a request, so we watch all requests of each HTTP server on which an adapter
+// has run.
 const { keysInForm, isForm } = require('../http/form.js');
 const { warn } = require('../log.js');
 const { nameOf, pageOf } = require('./route_name.js');
@@ -9,24 +10,27 @@ const { nameOf, pageOf } = require('./route_name.js');
 /** @typedef {import('node:http').IncomingMessage} IncomingMessage */
 /** @typedef {import('node:http').ServerResponse} ServerResponse */
 /**
- * A request that is being followed.
+ * A request that we watch until its response has ended.
  * @typedef {object} Visit
- * @property {any} request that of the framework if we know it, and else that of Node
- * @property {Set<Shared>} watchers each of them can exclude the route
+ * @property {any} request the framework's request if we know it, and otherwise Node's
+ * @property {Set<Shared>} watchers the instances of the package that watch the request. There is no
+ *   warning if the rules of any instance exclude the route.
  * @property {boolean} hasMet
  * @property {boolean} [isWrappedInFastify] whether the plugin has wrapped the handler of its route
  */
 
-// An application can call protect() again and again, as for the pool of each tenant.
+// The most instances of the package that watch one HTTP server. An application can call protect()
+// any number of times, as for the pool of each tenant.
 const WATCHERS_MAX = 20;
 
 /** @type {WeakMap<object, Set<Shared>>} */
 const watchersOfServers = new WeakMap();
-/** @type {WeakMap<object, Visit>} By the request of Node. */
+/** @type {WeakMap<object, Visit>} The watched requests, by Node's request object. */
 const visits = new WeakMap();
 /**
- * The open visits by their key. A framework can hand a request on to another one, as Express does
- * to React Router, and the key is all that both requests have in common.
+ * The watched requests that are still running, by their Idempotency-Key. A framework can hand a
+ * request on to another framework, as Express does to React Router, and the key is all that the two
+ * request objects have in common.
  * @type {Map<string, Set<Visit>>}
  */
 const visitsWithKey = new Map();
@@ -34,7 +38,7 @@ const visitsWithKey = new Map();
 const protectors = new WeakSet();
 
 /**
- * Notes that a function protects each route of Express that has it.
+ * Registers a middleware as ours, so that an Express route that contains it counts as protected.
  * @template {object} Middleware
  * @param {Middleware} middleware
  */
@@ -44,13 +48,13 @@ function asProtector(middleware) {
 }
 
 /**
- * Whether a request writes. Others run as if this package was not there.
+ * Whether a request's method can write. Other requests run as if this package was not there.
  * @param {{ method?: string }} request
  */
 const isWrite = ({ method = '' }) => !['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(method);
 
 /**
- * Notes that a request has met the package.
+ * Notes that a request has reached an adapter of this package, and so needs no warning.
  * @param {Shared} shared
  * @param {import('../http/messages.js').Request} request
  */
@@ -61,7 +65,8 @@ function meet(shared, request) {
 }
 
 /**
- * Notes that a wrapped handler of Express has left a request to others, which may not be wrapped.
+ * Notes that a wrapped Express handler has called next() instead of responding. The later handlers
+ * may not be wrapped, so the request counts as unprotected again.
  * @param {object} request
  */
 function passOn(request) {
@@ -70,7 +75,8 @@ function passOn(request) {
 }
 
 /**
- * Whether the function in the option routes can be asked, which expects the framework's request.
+ * Whether we can look up the rules for a request. If the option routes is a function, it expects
+ * the request of Express or Fastify, and we may have only Node's.
  * @param {Shared} shared
  * @param {any} request
  */
@@ -78,8 +84,9 @@ const knowsRules = ({ hasRuleFunction }, request) =>
   !hasRuleFunction || Boolean(request.app ?? request.routeOptions);
 
 /**
- * What we know of the route that a request has reached. Koa and Hono do not tell us their routes,
- * and in NestJS a guard responds inside of a route that the interceptor may protect.
+ * Whether the route that a request has reached is protected. The answer is 'unknown' in Koa and
+ * Hono, which do not tell us their routes, and in NestJS, where a guard can respond inside of a
+ * route before our interceptor runs.
  * @param {Visit} visit
  * @returns {'protected' | 'unprotected' | 'unknown'}
  */
@@ -94,8 +101,9 @@ function routeOf({ request: { method, route, routeOptions }, watchers, isWrapped
 }
 
 /**
- * Whether we take a response for that of an authentication, which sends the client to a login. A
- * form's handler redirects too, and with 303 more often than an authentication does.
+ * Guesses whether a redirect comes from authentication middleware that sends the client to a login
+ * page, which needs no warning. A form's handler redirects too, typically with 303, so on an
+ * unknown route we take a 303 for the handler's.
  * @param {Visit} visit
  * @param {number} status
  */
@@ -124,7 +132,7 @@ async function warnIfMissed(visit, { statusCode, writableEnded }) {
 /**
  * @param {IncomingMessage} raw
  * @param {ServerResponse} response
- * @param {string | undefined} key none for a form, whose hidden field no parser has read yet
+ * @param {string | undefined} key undefined for a form, whose hidden field is not parsed yet
  */
 function beginVisit(raw, response, key) {
   /** @type {Visit} */
@@ -135,14 +143,15 @@ function beginVisit(raw, response, key) {
     const others = key ? visitsWithKey.get(key) : undefined;
     others?.delete(visit);
     if (others?.size === 0) visitsWithKey.delete(String(key));
-    // The function in the option routes may need what only middleware before ours provides.
+    // Ignore errors: a function in the option routes may throw here, because it can rely on
+    // middleware that this request has not passed.
     if (key || keysInForm(visit.request).length > 0) warnIfMissed(visit, response).catch(() => {});
   });
   return visit;
 }
 
 /**
- * Follows one request to its end, if it can have a key.
+ * Watches a write request until its response has ended, if it has a key or is a form.
  * @param {Shared} shared
  * @param {any} request of Node, Express or Fastify
  * @param {any} response of Node
@@ -159,7 +168,7 @@ function watchRequest(shared, request, response) {
 }
 
 /**
- * Follows all later requests of a server.
+ * Watches all later requests of an HTTP server.
  * @param {Shared} shared
  * @param {any} server none if a test or a serverless platform calls the application
  */

@@ -1,5 +1,5 @@
 'use strict';
-// The warnings about an unprotected write whose remedy depends on the framework.
+// The texts of the warnings about unprotected writes, with a remedy for each framework.
 
 /** @typedef {{ lateUser: string, neverMet: string }} Advice */
 
@@ -10,7 +10,8 @@ const lateUser = (remedy) =>
   'the rule exclude: true.';
 
 /**
- * It does not offer the rule exclude, because we cannot always tell that the route is unprotected.
+ * Builds the warning for a request that never reached this package. The text does not suggest the
+ * rule exclude, because the route may be protected after all, and the rule would turn that off.
  * @param {string} remedy
  */
 const neverMet = (remedy) =>

@@ -1,6 +1,6 @@
 'use strict';
-// Our own transactions around a handler with own commits: the claim, a mark alone, and the close.
-// Each holds a connection for one round trip.
+// The package's short transactions around a handler with own commits: to claim the key, to mark it
+// outside of the handler's commits, and to close it. Each holds a connection for one round trip.
 const { Driver, newClientOf } = require('../postgres/driver.js');
 const { LOST, NO_CONNECTION, isSqlstate } = require('../retry.js');
 const { scope } = require('../scope.js');

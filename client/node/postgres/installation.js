@@ -1,6 +1,6 @@
 'use strict';
-// Finds the schema of our SQL functions, and says what to type if they are missing, or if the role
-// may not use them.
+// Finds the schema of our SQL functions. If the functions are missing, or the role may not use
+// them, the error says which command fixes that.
 
 /** @typedef {import('./driver.js').Row} Row */
 /** @typedef {{ run(statements: import('./driver.js').Statement[]): Promise<Row[]> }} Runner */

@@ -1,7 +1,7 @@
 'use strict';
 // Scans the SQL text of a handler for transaction control, changes of settings and constraints,
-// advisory locks and notifications. sql_text.json and local_state.json in tests/vectors have the
-// cases for all libraries.
+// advisory locks and notifications. All libraries share the test cases in sql_text.json and
+// local_state.json of tests/vectors.
 
 /**
  * @typedef {object} Control

@@ -1,5 +1,6 @@
 'use strict';
-// The connection of a request, and the facts that the server reports about its transaction.
+// The database connection of a request, and what PostgreSQL reports about the state of its
+// transaction.
 const { LOST, TIMEOUT, isSqlstate } = require('../retry.js');
 const { Driver, isDriverTimeout } = require('../postgres/driver.js');
 

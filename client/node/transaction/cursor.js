@@ -1,5 +1,5 @@
 'use strict';
-// A cursor or a COPY of the handler. It keeps the connection until it ends.
+// Runs a cursor or a COPY of the handler, which occupies the request's connection until it ends.
 const { failCursor, watchCursor } = require('../postgres/driver.js');
 const { reasons } = require('./session.js');
 const { withResolvers, within } = require('../waiting.js');

@@ -1,6 +1,6 @@
 'use strict';
-// A COMMIT checks deferred constraints, and the release of a savepoint does not. The server has a
-// statement for that check, which we send where the handler would have committed.
+// Checks deferred constraints where the handler would have committed. We turn the handler's COMMIT
+// into the release of a savepoint, which does not check them, so we send a statement that does.
 const {
   IS_GONE,
   NO_FUNCTIONS,

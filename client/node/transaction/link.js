@@ -1,6 +1,6 @@
 'use strict';
-// A client as the handler sees it. Until the response, its queries run in the transaction of the
-// request. Later ones wait for the commit, and get a connection of their own.
+// The database client that a handler gets from the pool. Until the response, its queries run in the
+// request's transaction. Later queries wait for the commit, and get a connection of their own.
 const { callbackify } = require('node:util');
 const { refuseCursor } = require('./cursor.js');
 const { isCursor, textOf } = require('../postgres/driver.js');

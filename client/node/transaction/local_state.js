@@ -1,6 +1,6 @@
 'use strict';
-// SET LOCAL ends with a COMMIT, but not with the release of a savepoint. So this file ends it where
-// the handler would have committed.
+// Undoes a handler's SET LOCAL where the handler would have committed. We turn its COMMIT into the
+// release of a savepoint, which would leave the setting in force.
 const { DeferredConstraints } = require('./deferred.js');
 
 /** @typedef {import('../postgres/driver.js').Statement} Statement */

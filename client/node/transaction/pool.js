@@ -1,5 +1,6 @@
 'use strict';
-// The pool for handlers and ORMs, and the connections for transactions of requests.
+// Builds the pool that handlers and ORMs use, which routes queries into the transaction of their
+// request. It also takes the connections for those transactions from the real pool.
 const { current, isInside } = require('../transaction.js');
 const { CheckStatements } = require('./deferred.js');
 const { member, queryFunction } = require('./link.js');

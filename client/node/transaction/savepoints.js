@@ -1,6 +1,7 @@
 'use strict';
-// The transactions and savepoints of a handler, as one stack of savepoints on the connection of its
-// request. A rollback undoes only the work of its owner, or else the request fails.
+// Maps the transactions and savepoints of a handler to one stack of savepoints on the request's
+// connection. A rollback may undo only the work of the client that sent it. If it would undo
+// another client's work too, the request fails.
 const { asStatements } = require('./connection.js');
 const { ALWAYS_NOTED, LocalState } = require('./local_state.js');
 const { reasons } = require('./session.js');

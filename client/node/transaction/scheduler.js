@@ -1,5 +1,5 @@
 'use strict';
-// The order in which the statements of a request get its one connection.
+// Decides in which order the statements of a request run on the request's single connection.
 
 /**
  * @typedef {object} Job

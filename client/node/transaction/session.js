@@ -1,5 +1,6 @@
 'use strict';
-// The connection of a request while the handler uses it, and whether its work can still commit.
+// The state of a request's connection while the handler uses it, including whether the handler's
+// work can still commit.
 const { asStatements } = require('./connection.js');
 const { LocalState } = require('./local_state.js');
 
