@@ -71,7 +71,7 @@ class Context {
   hasSecret = false;
   /** @type {Steps | undefined} */
   steps;
-  /** @type {import('./excluded_steps.js').ExcludedSteps | undefined} */
+  /** @type {import('../internal/excluded_steps.js').ExcludedSteps | undefined} */
   excludedSteps;
   /** @type {() => Promise<void>} The exchange replaces it if the request has own commits. */
   markEffect = async () => {};
