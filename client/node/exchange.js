@@ -17,7 +17,7 @@ const { respondWithoutKey } = require('./exchange/unkeyed.js');
 const { endBody, fingerprintsOf, hasStream, snapshotOf } = require('./http/body.js');
 const { isByScript, keysInForm, readable } = require('./http/form.js');
 const { hideAbort } = require('./internal/hang_up.js');
-const { isWrite, meet } = require('./internal/unprotected_writes.js');
+const { isWrite, noteReachedAdapter } = require('./internal/unprotected_writes.js');
 const { isSeenInPart } = require('./internal/partial_body.js');
 const { ContentTooLarge } = require('./http/spool.js');
 const { guestOf, passable, principalOf, principalOfGuests, textOfId } = require('./key.js');
@@ -147,12 +147,12 @@ class Exchange {
    *   without a key can run in the same tick as it would without us
    */
   static begin(shared, request) {
-    meet(shared, request);
+    noteReachedAdapter(shared, request);
     return andThen(rulesOf(shared, request), (rules) => {
       const isIgnored = ignores(shared, request, rules);
       const route = new Route(shared.options, request, { rules, isIgnored });
-      const asked = isIgnored ? {} : senderOf(shared.options, request, route);
-      return andThen(asked, (sender) => new Exchange(shared, request, { route, sender }));
+      const pendingSender = isIgnored ? {} : senderOf(shared.options, request, route);
+      return andThen(pendingSender, (sender) => new Exchange(shared, request, { route, sender }));
     });
   }
 
@@ -213,7 +213,7 @@ class Exchange {
    * @param {number} status
    */
   endWithoutTransaction(status) {
-    this.#warnOfGaps(status);
+    this.#warnIfUnprotected(status);
     if (status < 400) this.#context.hooks.run();
   }
 
@@ -269,7 +269,7 @@ class Exchange {
     route.onResponse(reportedStatusOf(result));
     showAbort?.(handler.isInterrupted);
     endBody(request, { isPassedOn: result === 'passed' });
-    if (result !== 'passed') this.#warnOfGaps(result.followsException ? 500 : result.status);
+    if (result !== 'passed') this.#warnIfUnprotected(result.followsException ? 500 : result.status);
     if (result === 'passed' || !result.isOurs) return result;
     const ours = this.#formKeys.length > 0 ? readable(result) : result;
     await handler.skip(ours);
@@ -285,14 +285,14 @@ class Exchange {
     const { request, route } = parts;
     const isStream = hasStream(request); // before the fingerprint reads it
     try {
-      // The body comes before the turn, so that an upload that stalls does not block its retry.
+      // Read the body before entering the queue, so that a stalled upload cannot block its retry.
       const ignoredFields = [...(route.rules.ignoredFields ?? [])];
       const fingerprints = await fingerprintsOf(request, ignoredFields);
       this.#isSeenInPart = await isSeenInPart(request);
       // The server replaces a script's draft instead of refusing its key, which repeats its write.
       const holdsBackOlder = ignoredFields.length > 0 && !identity.by_script;
       const opening = { ...identity, ...route.members, ...fingerprints, holdsBackOlder };
-      return await this.#inTurn(identity, (turn) => {
+      return await this.#respondInQueue(identity, (turn) => {
         if (this.hasOwnCommits) return new OwnCommitsRequest(parts, opening).respond(turn);
         const body = { isStream, snapshot: snapshotOf(request) };
         return new KeyedRequest(parts, opening, body).respond();
@@ -309,7 +309,7 @@ class Exchange {
    * @param {Identity} identity
    * @param {(turn: Turn) => Promise<Result>} respond
    */
-  async #inTurn(identity, respond) {
+  async #respondInQueue(identity, respond) {
     const { turns, store } = this.#shared;
     const key = identity.form_keys?.[0] ?? identity.key;
     const name = JSON.stringify([this.#principal, identity.guest && identity.user, key]);
@@ -349,7 +349,7 @@ class Exchange {
    * the route, and the application knows the user.
    * @param {number} status
    */
-  #warnOfGaps(status) {
+  #warnIfUnprotected(status) {
     const request = this.#request;
     // A later wrapper has begun an exchange of its own, as behind the authentication of a route.
     const later = (request.asked?.[0] ?? request).idempotency;

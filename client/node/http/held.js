@@ -51,7 +51,7 @@ function afterEnd(response, call) {
 class HeldResponse {
   #response;
   #original;
-  #shown;
+  #intercepted;
   #isKeyed;
   /** @type {Settlers | undefined} */
   #settle;
@@ -83,7 +83,7 @@ class HeldResponse {
     this.#isKeyed = isKeyed;
     this.outerCookies = cookiesIn(response.getHeaders());
     this.#original = { end, write, writeHead, flushHeaders };
-    this.#shown = new InterceptedResponse(response, isKeyed, {
+    this.#intercepted = new InterceptedResponse(response, isKeyed, {
       onBreak: (error) => this.#interrupt(error),
     });
     this.#hold();
@@ -96,19 +96,19 @@ class HeldResponse {
 
   /** Whether the handler has written its status and its headers. */
   get hasHead() {
-    return this.#shown.hasHead;
+    return this.#intercepted.hasHead;
   }
 
   /** The headers that the handler has set so far. */
   get addedHeaders() {
-    return this.#shown.addedHeaders;
+    return this.#intercepted.addedHeaders;
   }
 
   /** @type {import('./messages.js').Held['next']} */
   next(start) {
     if (this.#early) return Promise.resolve(this.#early);
     if (this.#hasEnded || this.#isRefused || this.#chunks.length > 0) this.reset();
-    else this.#shown.forgetHead();
+    else this.#intercepted.forgetHead();
     this.#transaction = current.getStore();
     this.#stopStreamTimer();
     return new Promise((resolve, reject) => {
@@ -121,7 +121,7 @@ class HeldResponse {
   expectErrorOfHandler() {
     this.#transaction = undefined;
     // The framework would end a response that has begun, which would commit it as a success.
-    if (this.#shown.hasHead && !this.#hasEnded && !this.#isFlowing) this.reset();
+    if (this.#intercepted.hasHead && !this.#hasEnded && !this.#isFlowing) this.reset();
   }
 
   reset() {
@@ -132,14 +132,14 @@ class HeldResponse {
     this.#chunks = [];
     this.#size = 0;
     this.#hold(); // middleware of the first response, such as a session, ends a response only once
-    this.#shown.reset();
+    this.#intercepted.reset();
   }
 
   /** Lets others respond. */
   release() {
     this.#isReleased = true;
     this.#stopStreamTimer();
-    this.#shown.release();
+    this.#intercepted.release();
     Object.assign(this.#response, this.#original);
   }
 
@@ -153,7 +153,7 @@ class HeldResponse {
       return;
     }
     this.release();
-    this.#shown.send(final, this.#original.end);
+    this.#intercepted.send(final, this.#original.end);
     // The handler of a stream that has failed may go on.
     if (this.#hasRefusedStream || this.#isFlowing) this.#response.write = () => false;
   }
@@ -168,8 +168,8 @@ class HeldResponse {
     const { write, end, flushHeaders } = this.#original;
     const chunks = this.#chunks.splice(0);
     this.#isReleased = true;
-    this.#shown.release();
-    this.#shown.setHead(final);
+    this.#intercepted.release();
+    this.#intercepted.setHead(final);
     for (const chunk of chunks) write.call(response, chunk);
     if (this.#hasEnded) end.call(response);
     else if (chunks.length === 0) flushHeaders.call(response);
@@ -194,7 +194,7 @@ class HeldResponse {
     if (this.#isReleased) return this.#original.writeHead.call(response, status, ...rest);
     if (this.#isRefused || this.#isStale || this.#hasEnded) return response;
     this.#isTimeout ||= isTimeoutResponse(this.#transaction, status);
-    this.#shown.takeHead(status, rest);
+    this.#intercepted.takeHead(status, rest);
     return response;
   }
 
@@ -208,7 +208,7 @@ class HeldResponse {
     if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
     if (this.#isRefused || this.#isStale || this.#hasEnded) return !this.#hasRefusedStream;
     checkChunk(chunk);
-    this.#shown.beginHead();
+    this.#intercepted.beginHead();
     // After the callback, the handler may fill its buffer again.
     this.#add(typeof chunk === 'string' ? chunk : Buffer.from(chunk), rest[0]);
     const callback = rest.find((argument) => typeof argument === 'function');
@@ -226,10 +226,10 @@ class HeldResponse {
   #flush() {
     if (this.#isReleased) this.#original.flushHeaders.call(this.#response);
     if (this.#isReleased || this.#isStale) return;
-    this.#shown.beginHead();
+    this.#intercepted.beginHead();
     if (!this.#isKeyed) {
       this.#isFlowing = true;
-      this.#shown.showHeadAsSent();
+      this.#intercepted.showHeadAsSent();
       this.#settle?.resolve({ status: this.#response.statusCode, headers: {}, isStream: true });
     } else if (this.#hasEvents) {
       this.#refuseStream();
@@ -275,8 +275,8 @@ class HeldResponse {
     const body = this.#body;
     if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), body))
       response.removeHeader('etag');
-    this.#shown.takeEnd();
-    const given = { status: response.statusCode, headers: this.#shown.addedHeaders, body };
+    this.#intercepted.takeEnd();
+    const given = { status: response.statusCode, headers: this.#intercepted.addedHeaders, body };
     if (this.#isTimeout && !this.#isFlowing) this.#transaction?.interrupt();
     if (this.#settle) this.#settle.resolve(given);
     else if (canBeTimeout(given.status)) this.#early = given;

@@ -124,7 +124,7 @@ async function recordStream(source, contentType, send) {
 class RecordedResponse {
   #response;
   #original;
-  #shown;
+  #intercepted;
   #recording = new Recording();
   /** @type {((response?: Response) => void) | undefined} */
   #resolve;
@@ -146,7 +146,7 @@ class RecordedResponse {
     this.#response = response;
     this.outerCookies = cookiesIn(response.getHeaders());
     this.#original = { end, write, writeHead, flushHeaders };
-    this.#shown = new InterceptedResponse(response, true, {
+    this.#intercepted = new InterceptedResponse(response, true, {
       onBreak: () => this.#onBreak(),
       onHangUp: () => this.#onHangUp(),
     });
@@ -164,7 +164,7 @@ class RecordedResponse {
 
   /** Whether the handler has written its status and its headers. */
   get hasHead() {
-    return this.#shown.hasHead;
+    return this.#intercepted.hasHead;
   }
 
   get isGiven() {
@@ -173,7 +173,7 @@ class RecordedResponse {
 
   /** The headers that the handler has set so far. */
   get addedHeaders() {
-    return this.#shown.addedHeaders;
+    return this.#intercepted.addedHeaders;
   }
 
   /** @type {import('./messages.js').Held['next']} */
@@ -191,7 +191,7 @@ class RecordedResponse {
   reset() {
     this.#given = undefined;
     this.#recording = new Recording();
-    this.#shown.reset();
+    this.#intercepted.reset();
   }
 
   /** Lets others respond. */
@@ -199,14 +199,14 @@ class RecordedResponse {
     this.#isReleased = true;
     clearTimeout(this.#flowTimer);
     clearTimeout(this.#hangUpTimer);
-    this.#shown.release();
+    this.#intercepted.release();
   }
 
   /** @param {Response} final */
   send(final) {
     this.release();
     if (final.isSent) this.#original.end.call(this.#response, this.#lastChunk);
-    else this.#shown.send(final, this.#original.end);
+    else this.#intercepted.send(final, this.#original.end);
   }
 
   /**
@@ -217,9 +217,9 @@ class RecordedResponse {
     const response = this.#response;
     if (this.#isReleased || this.#isFlowing)
       return this.#original.writeHead.call(response, status, ...rest);
-    if (this.#shown.hasHead) return response;
-    this.#shown.takeHead(status, rest);
-    this.#shown.showHeadAsSent();
+    if (this.#intercepted.hasHead) return response;
+    this.#intercepted.takeHead(status, rest);
+    this.#intercepted.showHeadAsSent();
     return response;
   }
 
@@ -237,7 +237,7 @@ class RecordedResponse {
     if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
     if (this.isGiven) return false;
     checkChunk(chunk);
-    this.#shown.beginHead();
+    this.#intercepted.beginHead();
     this.#recording.add(chunk, rest[0]);
     const callback = rest.find((argument) => typeof argument === 'function');
     if (this.#isFlowing && !this.#isClientGone) {
@@ -258,19 +258,19 @@ class RecordedResponse {
     const [chunk, encoding] = args.filter((argument) => typeof argument !== 'function');
     const callback = args.find((argument) => typeof argument === 'function');
     if (chunk) checkChunk(chunk);
-    this.#shown.beginHead();
+    this.#intercepted.beginHead();
     if (chunk) this.#lastChunk = this.#recording.add(chunk, encoding);
     if (callback) response.once('finish', callback);
     const content = this.#recording.content({ isSent: this.#isFlowing });
     if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), content.body))
       response.removeHeader('etag');
-    this.#shown.takeEnd();
+    this.#intercepted.takeEnd();
     this.#give(response.statusCode, content);
     return response;
   }
 
   #expectParts() {
-    this.#shown.beginHead();
+    this.#intercepted.beginHead();
     const patience = patienceFor(this.#response.getHeader('Content-Type'));
     if (patience === 0 || this.#recording.isTooLong) this.#flow();
     else this.#flowTimer ??= setTimeout(() => this.#flow(), patience);
@@ -285,7 +285,7 @@ class RecordedResponse {
       this.#onHangUp();
       return;
     }
-    this.#shown.hideProgress();
+    this.#intercepted.hideProgress();
     if (this.#recording.size > 0) this.#original.write.call(response, this.#recording.bytes);
     else this.#original.flushHeaders.call(response);
   }
@@ -311,7 +311,7 @@ class RecordedResponse {
   }
 
   #giveUp() {
-    const status = this.#shown.hasHead ? this.#response.statusCode : 500;
+    const status = this.#intercepted.hasHead ? this.#response.statusCode : 500;
     this.#give(status, { isSent: true, isIncomplete: true });
   }
 
@@ -322,7 +322,7 @@ class RecordedResponse {
   #give(status, content) {
     clearTimeout(this.#flowTimer);
     clearTimeout(this.#hangUpTimer);
-    this.#given = { status, headers: this.#shown.addedHeaders, ...content };
+    this.#given = { status, headers: this.#intercepted.addedHeaders, ...content };
     this.#resolve?.(this.#given);
   }
 }

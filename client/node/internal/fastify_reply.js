@@ -155,7 +155,7 @@ class HeldReply {
   #source;
   /** Whether the next payload is a replay or a refusal from begin(), which we need not read. */
   #expectsOurs = false;
-  #showTruth = () => {};
+  #undoShowAsSent = () => {};
 
   /**
    * @param {Reply} reply
@@ -217,7 +217,7 @@ class HeldReply {
     // waiting, and send() replaces its content.
     if (this.#early) return;
     this.#replaceWith(undefined);
-    this.#showTruth();
+    this.#undoShowAsSent();
     this.#raw.reset();
     restoreHeaders(reply, this.#before.headers);
     reply.code(this.#before.statusCode);
@@ -260,7 +260,7 @@ class HeldReply {
     const waiting = { send, payload, kind, headers: headersOf(reply), ofHooks };
     this.#replaceWith(waiting);
     // Fastify counts a stream as sent only after its end.
-    if (kind !== 'stream') this.#showTruth = showAsSent(reply);
+    if (kind !== 'stream') this.#undoShowAsSent = showAsSent(reply);
     if (this.#expectsOurs) {
       this.#settle?.resolve();
       return;
@@ -330,7 +330,7 @@ class HeldReply {
       : { body: await collected(source) };
     if (this.#source === source) {
       this.#source = undefined;
-      this.#showTruth = showAsSent(this.#reply);
+      this.#undoShowAsSent = showAsSent(this.#reply);
     }
     return content;
   }
@@ -339,7 +339,7 @@ class HeldReply {
   send(final) {
     const reply = this.#reply;
     const given = this.#given;
-    this.#showTruth();
+    this.#undoShowAsSent();
     if (given === 'raw') {
       this.#raw.send(final);
       return;

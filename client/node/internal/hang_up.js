@@ -99,10 +99,10 @@ class HiddenConnection {
 
   /** @param {object} request */
   remove(request) {
-    if (this.#requests.delete(request) && this.#requests.size === 0) this.#show();
+    if (this.#requests.delete(request) && this.#requests.size === 0) this.#stopHiding();
   }
 
-  #show() {
+  #stopHiding() {
     hiddenConnections.delete(this.#connection);
     for (const undo of this.#undoings) undo();
     for (const emit of this.#postponed.splice(0)) emit();

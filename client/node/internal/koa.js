@@ -96,7 +96,7 @@ function likelyBodyOf(response, stored) {
  * @param {any} ctx
  * @param {Response} ours
  */
-function show(ctx, { status, headers, body }) {
+function putIntoContext(ctx, { status, headers, body }) {
   const others = Object.entries(headers).filter(([name]) => name !== 'Set-Cookie');
   ctx.status = status;
   setHeaders(ctx.res, Object.fromEntries(others));
@@ -144,7 +144,7 @@ async function handle(exchange, ctx, { next, resolve, reject }) {
       if (hasResumed || held.hasEnded) return done();
       // Earlier middleware has to continue even if the handler is skipped, because it logs, renews
       // sessions, and removes temporary files.
-      show(ctx, ours);
+      putIntoContext(ctx, ours);
       return resume();
     },
   };

@@ -11,11 +11,11 @@ const { nameOf, pageOf } = require('./route_name.js');
 /** @typedef {import('node:http').ServerResponse} ServerResponse */
 /**
  * A request that we watch until its response has ended.
- * @typedef {object} Visit
+ * @typedef {object} WatchedRequest
  * @property {any} request the framework's request if we know it, and otherwise Node's
  * @property {Set<Shared>} watchers the instances of the package that watch the request. There is no
  *   warning if the rules of any instance exclude the route.
- * @property {boolean} hasMet
+ * @property {boolean} hasReachedAdapter
  * @property {boolean} [isWrappedInFastify] whether the plugin has wrapped the handler of its route
  */
 
@@ -25,15 +25,15 @@ const WATCHERS_MAX = 20;
 
 /** @type {WeakMap<object, Set<Shared>>} */
 const watchersOfServers = new WeakMap();
-/** @type {WeakMap<object, Visit>} The watched requests, by Node's request object. */
-const visits = new WeakMap();
+/** @type {WeakMap<object, WatchedRequest>} The watched requests, by Node's request object. */
+const watchedRequests = new WeakMap();
 /**
  * The watched requests that are still running, by their Idempotency-Key. A framework can hand a
  * request on to another framework, as Express does to React Router, and the key is all that the two
  * request objects have in common.
- * @type {Map<string, Set<Visit>>}
+ * @type {Map<string, Set<WatchedRequest>>}
  */
-const visitsWithKey = new Map();
+const watchedByKey = new Map();
 /** @type {WeakSet<object>} Our middleware for Express, and the handlers that we have wrapped. */
 const protectors = new WeakSet();
 
@@ -58,10 +58,11 @@ const isWrite = ({ method = '' }) => !['GET', 'HEAD', 'OPTIONS', 'TRACE'].includ
  * @param {Shared} shared
  * @param {import('../http/messages.js').Request} request
  */
-function meet(shared, request) {
-  const own = visits.get(request.raw ?? request);
+function noteReachedAdapter(shared, request) {
+  const own = watchedRequests.get(request.raw ?? request);
   const key = request.headers[shared.options.header] ?? '';
-  for (const visit of own ? [own] : (visitsWithKey.get(key) ?? [])) visit.hasMet = true;
+  for (const watched of own ? [own] : (watchedByKey.get(key) ?? []))
+    watched.hasReachedAdapter = true;
 }
 
 /**
@@ -70,8 +71,8 @@ function meet(shared, request) {
  * @param {object} request
  */
 function passOn(request) {
-  const visit = visits.get(request);
-  if (visit) visit.hasMet = false;
+  const watched = watchedRequests.get(request);
+  if (watched) watched.hasReachedAdapter = false;
 }
 
 /**
@@ -87,7 +88,7 @@ const knowsRules = ({ hasRuleFunction }, request) =>
  * Whether the route that a request has reached is protected. The answer is 'unknown' in Koa and
  * Hono, which do not tell us their routes, and in NestJS, where a guard can respond inside of a
  * route before our interceptor runs.
- * @param {Visit} visit
+ * @param {WatchedRequest} watched
  * @returns {'protected' | 'unprotected' | 'unknown'}
  */
 function routeOf({ request: { method, route, routeOptions }, watchers, isWrappedInFastify }) {
@@ -104,29 +105,30 @@ function routeOf({ request: { method, route, routeOptions }, watchers, isWrapped
  * Guesses whether a redirect comes from authentication middleware that sends the client to a login
  * page, which needs no warning. A form's handler redirects too, typically with 303, so on an
  * unknown route we take a 303 for the handler's.
- * @param {Visit} visit
+ * @param {WatchedRequest} watched
  * @param {number} status
  */
-function leadsToLogin(visit, status) {
+function leadsToLogin(watched, status) {
   if (status < 300) return false;
-  const route = routeOf(visit);
+  const route = routeOf(watched);
   return route === 'protected' || (route === 'unknown' && status !== 303);
 }
 
 /**
- * @param {Visit} visit
+ * @param {WatchedRequest} watched
  * @param {ServerResponse} response
  */
-async function warnIfMissed(visit, { statusCode, writableEnded }) {
-  const { request, watchers, hasMet } = visit;
-  if (hasMet || !writableEnded || statusCode > 303 || leadsToLogin(visit, statusCode)) return;
+async function warnIfUnprotected(watched, { statusCode, writableEnded }) {
+  const { request, watchers, hasReachedAdapter } = watched;
+  if (hasReachedAdapter || !writableEnded || statusCode > 303 || leadsToLogin(watched, statusCode))
+    return;
   const seen = request.originalUrl ? request : { method: request.method, originalUrl: request.url };
   for (const shared of watchers) {
     if (!knowsRules(shared, request) || (await shared.rulesFor(seen)).exclude) return;
   }
   const [{ advice }] = watchers;
   const name = nameOf(request);
-  warn(name, advice.neverMet, pageOf(name, request));
+  warn(name, advice.notReached, pageOf(name, request));
 }
 
 /**
@@ -134,20 +136,21 @@ async function warnIfMissed(visit, { statusCode, writableEnded }) {
  * @param {ServerResponse} response
  * @param {string | undefined} key undefined for a form, whose hidden field is not parsed yet
  */
-function beginVisit(raw, response, key) {
-  /** @type {Visit} */
-  const visit = { request: raw, watchers: new Set(), hasMet: 'idempotency' in raw };
-  visits.set(raw, visit);
-  if (key) visitsWithKey.set(key, (visitsWithKey.get(key) ?? new Set()).add(visit));
+function beginWatch(raw, response, key) {
+  /** @type {WatchedRequest} */
+  const watched = { request: raw, watchers: new Set(), hasReachedAdapter: 'idempotency' in raw };
+  watchedRequests.set(raw, watched);
+  if (key) watchedByKey.set(key, (watchedByKey.get(key) ?? new Set()).add(watched));
   response.once('close', () => {
-    const others = key ? visitsWithKey.get(key) : undefined;
-    others?.delete(visit);
-    if (others?.size === 0) visitsWithKey.delete(String(key));
+    const others = key ? watchedByKey.get(key) : undefined;
+    others?.delete(watched);
+    if (others?.size === 0) watchedByKey.delete(String(key));
     // Ignore errors: a function in the option routes may throw here, because it can rely on
     // middleware that this request has not passed.
-    if (key || keysInForm(visit.request).length > 0) warnIfMissed(visit, response).catch(() => {});
+    if (key || keysInForm(watched.request).length > 0)
+      warnIfUnprotected(watched, response).catch(() => {});
   });
-  return visit;
+  return watched;
 }
 
 /**
@@ -155,16 +158,16 @@ function beginVisit(raw, response, key) {
  * @param {Shared} shared
  * @param {any} request of Node, Express or Fastify
  * @param {any} response of Node
- * @returns {Visit | undefined}
+ * @returns {WatchedRequest | undefined}
  */
 function watchRequest(shared, request, response) {
   const key = request.headers?.[shared.options.header];
   if (!(key || isForm(request.headers?.['content-type'])) || !isWrite(request)) return undefined;
   const raw = request.routeOptions ? request.raw : request;
-  const visit = visits.get(raw) ?? beginVisit(raw, response, key);
-  visit.request = request;
-  visit.watchers.add(shared);
-  return visit;
+  const watched = watchedRequests.get(raw) ?? beginWatch(raw, response, key);
+  watched.request = request;
+  watched.watchers.add(shared);
+  return watched;
 }
 
 /**
@@ -194,4 +197,12 @@ function watchServer(shared, server) {
  */
 const watchServerOf = (shared, request) => watchServer(shared, request?.socket?.server);
 
-module.exports = { asProtector, isWrite, meet, passOn, watchRequest, watchServer, watchServerOf };
+module.exports = {
+  asProtector,
+  isWrite,
+  noteReachedAdapter,
+  passOn,
+  watchRequest,
+  watchServer,
+  watchServerOf,
+};

@@ -1,7 +1,7 @@
 'use strict';
 // The texts of the warnings about unprotected writes, with a remedy for each framework.
 
-/** @typedef {{ lateUser: string, neverMet: string }} Advice */
+/** @typedef {{ lateUser: string, notReached: string }} Advice */
 
 /** @param {string} remedy */
 const lateUser = (remedy) =>
@@ -14,7 +14,7 @@ const lateUser = (remedy) =>
  * rule exclude, because the route may be protected after all, and the rule would turn that off.
  * @param {string} remedy
  */
-const neverMet = (remedy) =>
+const notReached = (remedy) =>
   'got an Idempotency-Key, which has no effect, because its handler never met this package, so ' +
   `a retry writes again. ${remedy} But if earlier middleware has responded in place of a ` +
   'protected handler, as with a login page, nothing is wrong.';
@@ -28,7 +28,7 @@ const EXPRESS = {
       'route instead. If the handler authenticates, let principal() call the same function: ' +
       ASK_IN_PRINCIPAL,
   ),
-  neverMet: neverMet(
+  notReached: notReached(
     'If a middleware serves this route, wrap it, behind its authentication: ' +
       "app.use('/api', authenticate, protection.idempotent(handler)). With " +
       'express-openapi-validator, let operationHandlers.resolver return ' +
@@ -42,7 +42,7 @@ const NEST = {
     'Authenticate in a guard, because guards run before the interceptor, or let principal() ' +
       `call the same function: ${ASK_IN_PRINCIPAL}`,
   ),
-  neverMet: neverMet(
+  notReached: notReached(
     'Call app.useGlobalInterceptors(protection.interceptor). If no controller serves this ' +
       "route, put the middleware in front of it: app.use('/path', express.json(), authenticate, " +
       'protection).',
@@ -55,7 +55,7 @@ const FASTIFY = {
       'inside the handler, so there, let principal() call the same function as your guard: ' +
       ASK_IN_PRINCIPAL,
   ),
-  neverMet: neverMet(
+  notReached: notReached(
     'Write "await app.register(protection.fastify)" before your routes, and outside of other ' +
       'plugins. If a hook or a middleware responds, move its work into a route.',
   ),
@@ -67,7 +67,7 @@ const KOA = {
       'each route authenticates for itself, export this in place of that middleware instead: ' +
       '(ctx, next) => authenticate(ctx, () => protection.koa(ctx, next)).',
   ),
-  neverMet: neverMet(
+  notReached: notReached(
     'Put protection.koa between the authentication of this route and its handler: ' +
       "router.post('/path', authenticate, protection.koa, handler).",
   ),
@@ -78,7 +78,7 @@ const HONO = {
     'Put this package behind your authentication: app.use(authenticate, protection.hono), or ' +
       "for one route app.post('/path', authenticate, protection.hono, handler).",
   ),
-  neverMet: neverMet(
+  notReached: notReached(
     'Add this route after app.use(protection.hono), or give it the middleware: ' +
       "app.post('/path', authenticate, protection.hono, handler).",
   ),
@@ -89,7 +89,7 @@ const WEB = {
     'Authenticate before keyed() runs, or let principal() call the same function as your ' +
       `handler: ${ASK_IN_PRINCIPAL}`,
   ),
-  neverMet: neverMet('Wrap its handler: protection.keyed(handler).'),
+  notReached: notReached('Wrap its handler: protection.keyed(handler).'),
 };
 
 /** @type {Record<'express' | 'nest' | 'fastify' | 'koa' | 'hono' | 'web', Advice>} */
