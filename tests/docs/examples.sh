@@ -165,6 +165,32 @@ mistake 'a wrong console' '^> one' '```console' '$ echo \' '  one' 'two' '```'
 mistake 'a command that fails' 'this fails: false' '```sh' 'false' 'true' '```'
 mistake 'a wrong suite' 'there is no suite' '`make check-nonsense`'
 
+# What docs/limits.md says about a stored response.
+first_response() { # DATABASE EXPRESSION LABEL: the handler returns the JSON with this label
+  psql --no-psqlrc --quiet --tuples-only --no-align --dbname "$1" \
+    --set json="$(tests/support/manual.py example "$3")" <<SQL
+BEGIN;
+INSERT INTO principals VALUES (idempotency_key('user', '1'));
+SELECT $2
+FROM idempotency_open(jsonb_build_object('user', '1', 'key', 'k', 'key_format', 'text',
+    'action', 'a', 'fingerprint', repeat('0', 64))) AS opened,
+  idempotency_close(opened.claim,
+    '{"status": 201, "headers": {"Content-Type": "application/json"}}', :'json') AS closed;
+ROLLBACK;
+SQL
+}
+becomes() { # DATABASE EXPRESSION LABEL EXPECTED-LABEL
+  diff <(tests/support/manual.py example "$4") <(first_response "${@:1:3}")
+}
+for installation in extension portable; do
+  new_database "$installation"
+  migrations/migrate "$installation" "dbname=$installation" >/dev/null
+  test_that "$installation: a version in the body becomes an ETag" becomes "$installation" \
+    "'ETag: ' || (closed.headers::jsonb ->> 'ETag')" stored-version stored-etag
+  test_that "$installation: storing respells a number" becomes "$installation" \
+    "convert_from(closed.body, 'UTF8')" stored-number-sent stored-number-received
+done
+
 new_database story migrations
 story() {
   psql --no-psqlrc --quiet --dbname story --set ON_ERROR_STOP=1 --file client/examples/orders/schema.sql \
