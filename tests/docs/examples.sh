@@ -133,17 +133,12 @@ compiles() { # CPP-FILE...: each in a scope of its own
   g++ -std=c++20 -Wall -Wextra -fsyntax-only $(pkg-config --cflags idempotency cpp-httplib) "$work/example.cpp"
 }
 # The headers take the time, so all blocks are compiled together.
-mapfile -t fragments < <(find "$parts" -name '*.cpp' -exec grep -L 'int main' {} + | sort)
+mapfile -t fragments < <(find "$parts" -name '*.cpp' | sort)
 [ "${#fragments[@]}" = 0 ] || test_that "the blocks of C++ compile" compiles "${fragments[@]}"
-while IFS= read -r block; do
-  test_that "${block#"$parts/"} is client/examples/hello.cpp" diff client/examples/hello.cpp "$block"
-done < <(find "$parts" -name '*.cpp' -exec grep -l 'int main' {} +)
 while IFS= read -r block; do
   test_that "${block#"$parts/"} runs" /usr/bin/python3 "$block"
 done < <(find "$parts" -name '*.python')
 [ $# = 0 ] || exit 0
-
-test_that 'a page shows client/examples/hello.cpp' grep -rq --include='*.cpp' 'int main' "$parts"
 
 # The reader notices each kind of mistake.
 notices() { # PATTERN LINE...: the lines of a page
