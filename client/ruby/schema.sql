@@ -9,7 +9,7 @@ SET LOCAL idempotency_migrate.wanted = 'portable';
 -- Finds the installation, wherever it is. The other files of this folder run after it, in the same
 -- transaction. They are plain SQL, and migrations/installation.sh puts them together.
 --
--- They pass values in settings of the transaction, whose names begin with idempotency_migrate:
+-- The files pass values in settings of the transaction, whose names begin with idempotency_migrate:
 --   new_schema    where a new installation goes; empty for the first schema of the search path
 --   home          the schema of the installation, quoted
 --   installed     its kind: extension, portable or none
@@ -29,8 +29,9 @@ BEGIN
   FROM (
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
-    -- An application may use one of these names, but hardly both a function's and a type's. One of
-    -- each is enough, so an installation that has lost an object is found too.
+    -- We recognize the SQL-only installation by one of its functions together with one of its
+    -- types, because an application will hardly use both names. Each has two candidates, so that we
+    -- also find an installation that has lost an object.
     SELECT 2, 'portable', pronamespace
     FROM pg_proc
     JOIN pg_type ON typnamespace = pronamespace
@@ -43,7 +44,8 @@ BEGIN
     WHERE relname = 'idempotency_keys'
     AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
     UNION ALL
-    -- Only the first migration is applied. Its schema counts unless the caller has chosen one.
+    -- Only migration 00001 has run, so only our table principals exists. We install in the schema
+    -- of that table, unless the caller has chosen a schema.
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''
@@ -63,7 +65,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = '0006a0d422c1f2ba91e597767bb39aec14d9f65524da0ba25a3c296be3896bab';
+SET LOCAL idempotency_migrate.portable_hash = 'f9cf667fc1a36d780e730dfb74e053d39ba78ae8de06e76a61b07e2297d045f6';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -82,8 +84,9 @@ DECLARE
   create_keys text;
   missing text;
 BEGIN
-  -- The migration's comment on principals says that the table is ours. We add a constraint that
-  -- says the same, because it survives a changed comment and a dump without comments.
+  -- Migration 00001 marks the table principals as ours with a COMMENT ON TABLE. We add the
+  -- constraint made_by_pg_idempotency as a second sign, because a constraint survives a changed
+  -- comment and a dump without comments.
   IF obj_description(to_regclass(principals), 'pg_class')
       LIKE 'Who sends requests; idempotency keys %'
     AND NOT EXISTS (
@@ -114,7 +117,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The tables get the same comments as in the migrations.
+  -- The tables get the same comments as in migrations 00001 and 00002, because our SQL recognizes
+  -- its own tables by those comments.
   IF to_regclass(principals) IS NULL THEN
     EXECUTE format('CREATE TABLE %s (id uuid PRIMARY KEY)', principals);
     EXECUTE format('COMMENT ON TABLE %s IS %L', principals,
@@ -208,7 +212,8 @@ AS $$
     UNION ALL
     SELECT worker, unnest('{idempotency_keys, idempotency_waiting}'::text[]), 'SELECT' FROM role
     UNION ALL
-    -- With the extension, a table of this name is left from a switch, or is the application's.
+    -- Only the SQL-only installation uses idempotency_settings. With the extension, such a table is
+    -- left over from an SQL-only installation or belongs to the application, so we grant nothing.
     SELECT unnest(ARRAY[app, worker]), 'idempotency_settings', 'SELECT' FROM role
     WHERE NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency')
   ), on_routine (grantee, signature) AS (
@@ -263,8 +268,9 @@ DECLARE
   own_principals regclass;
   stranger record;
 BEGIN
-  -- Citus commits in two phases only if it manages each table that the transaction has written.
-  -- The inner query cannot be planned without Citus.
+  -- Citus commits in two phases only if it manages each table that the transaction has written. So
+  -- the table of keys must be distributed, or a key and its write might not commit together. The
+  -- two IFs are nested, because a query on pg_dist_partition cannot be planned without Citus.
   IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
     IF NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = keys AND partmethod = 'h')
     THEN
@@ -281,7 +287,9 @@ BEGIN
 
   EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
 
-  -- principals looks like our table, and may have lost its comment before it got the constraint.
+  -- Warn if the table principals looks like ours, but has neither the COMMENT ON nor the constraint
+  -- made_by_pg_idempotency that would prove it. That happens if the comment was lost, as in a dump
+  -- without comments, before idempotency_install had added the constraint.
   IF own_principals IS NULL
     AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
     AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
@@ -322,7 +330,8 @@ BEGIN
         'Otherwise run: REVOKE ALL ON %s FROM %s;', stranger.tables, stranger.name);
   END LOOP;
 
-  -- EXECUTE on the cleanup is enough to delete keys, because it runs with the owner's privileges.
+  -- Also warn if default privileges let other roles execute the cleanup. That privilege is enough
+  -- to delete keys, because the cleanup runs with the privileges of the table's owner.
   FOR stranger IN
     SELECT grantee::regrole AS name,
       string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
@@ -362,7 +371,7 @@ DECLARE
   missing text;
   is_refused boolean;
 BEGIN
-  PERFORM pg_advisory_xact_lock(7236844159040310118); -- two installations take turns
+  PERFORM pg_advisory_xact_lock(7236844159040310118); -- concurrent installations run one at a time
 
   IF extension_home IS NULL AND to_regclass(home || '.idempotency_keys') IS NULL THEN
     RAISE SQLSTATE 'IK005' USING
@@ -377,14 +386,16 @@ BEGIN
     BEGIN
       EXECUTE 'GRANT ' || missing;
     EXCEPTION WHEN insufficient_privilege THEN
-      NULL; -- in other cases GRANT only warns, so the next statement looks at the result
+      NULL;
+        -- A GRANT that is not allowed can raise this error or only warn. So we ignore the error,
+        -- and the next statement checks whether the privilege is still missing.
     END;
     EXECUTE format('SELECT $2 IN (%s)', missing_grants) INTO is_refused USING home, missing;
     IF NOT is_refused THEN
       RETURN NEXT 'granted ' || missing;
     ELSIF missing LIKE 'USAGE %' THEN
-      -- Only a warning, because installations before 1.3 work without USAGE and must get their
-      -- update.
+      -- Missing USAGE on the schema is only a warning, because installations before 1.3 work
+      -- without that privilege, and their update must not fail.
       RAISE WARNING 'you may not grant %', missing USING HINT = hint;
     ELSE
       RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;
@@ -1009,8 +1020,8 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempoten
   @extschema@.idempotency_check_completed, @extschema@.idempotency_setting_is TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;
 -- Lists, counts, releases and resolves the keys whose outcome is unknown. Such a key has a mark,
--- and its attempt has failed with a 5xx, or has been silent for idempotency.takeover_after.
--- sql/own_commits.sql describes its row.
+-- and its attempt has failed with a 5xx, or has not responded within idempotency.takeover_after.
+-- sql/own_commits.sql describes the row of such a key.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
 RETURNS TABLE (
@@ -1019,7 +1030,8 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -1050,8 +1062,8 @@ RETURN pg_catalog.timezone('UTC', pg_catalog.timezone('UTC', pg_catalog.clock_ti
 COMMENT ON FUNCTION @extschema@.idempotency_silent_since IS
 'Internal: an attempt that began at this time or earlier no longer counts as running.';
 
--- idempotency_open_cases calls this function with the privileges of the table's owner, so it must
--- not call another one of ours.
+-- idempotency_open_cases runs this function with the privileges of the table's owner. So this
+-- function must not call other functions of pg_idempotency, which the schema's owner could replace.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_count_open_cases(keys regclass, silent_since timestamptz)
 RETURNS TABLE (cases bigint, oldest_age interval, first_expiry timestamptz)
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -1101,7 +1113,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_release IS
 'Frees a key whose outcome is unknown. Its retry then runs the handler again, so undo the first '
 'request''s writes beforehand. Returns false for any other key. Example: see docs/production.md.';
 
--- Returns response_status and response_body for the row, as idempotency_close would make them.
+-- Converts an operator's response to the columns response_status and response_body, in the form in
+-- which idempotency_close would store it.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_stored_form(
   status integer, body jsonb, headers jsonb, OUT response_status smallint, OUT response_body jsonb)
 LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE
@@ -1190,9 +1203,10 @@ BEGIN
     resource_id := coalesce(resource_id, (body ->> 'id')::uuid);
   END IF;
 
-  -- A close, a release and another resolve need this lock too, so the first of them decides.
   PERFORM set_config('app.principal', principal_id::text, true); -- for row-level security
   EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
+  -- Lock the key's row. idempotency_close, idempotency_release and another idempotency_resolve need
+  -- the same lock, so whichever comes first decides what becomes of the key.
   EXECUTE format($query$
     SELECT state, response_status, action, created_at, expires_at,
       CASE state WHEN 'in_progress' THEN response_body ->> 'first_status' END AS first_status,
@@ -1240,7 +1254,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_resolve IS
 'Raises 55000 for any other key. For a body that is not JSON, pass a JSON string, and its '
 '`Content-Type` in `headers`. Example: see docs/production.md.';
 
--- Every role may call these functions, because they need the caller's own privileges on the table.
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_unknown_outcomes,
   @extschema@.idempotency_silent_since,
@@ -1251,11 +1266,13 @@ TO PUBLIC;
 
 -- idempotency_install grants this function to idempotency_app.
 REVOKE ALL ON FUNCTION @extschema@.idempotency_resolve FROM PUBLIC;
--- Finds the request of a support ticket, and says what has become of it.
+-- Finds a request by its user and key, as given in a support ticket, and says what has become of
+-- it.
 --
--- idempotency_lookup calls this function with the privileges of the table's owner, so it must not
--- call another one of ours. That is why it derives principals and keys by itself, as
--- idempotency_open does with the key_format text. The other formats store their keys alike.
+-- idempotency_lookup runs idempotency_read_request with the privileges of the table's owner. So
+-- idempotency_read_request must not call other functions of pg_idempotency, which the schema's
+-- owner could replace. It therefore derives principals and keys by itself, as idempotency_open does
+-- with the key_format text. A key that another key_format accepts is stored under the same UUID.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_request(
   keys regclass, silent_since timestamptz, user_id text, header text, tenant text, guest boolean)
@@ -1267,7 +1284,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   a_uuid constant text := '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
-  -- What idempotency_key makes of the parts in $1.
+  -- This query computes the same UUID as idempotency_key, from the array of parts in $1.
   derive constant text := $query$
     SELECT encode(substr(set_byte(set_byte(hash,
       6, get_byte(hash, 6) & 15 | 128), 8, get_byte(hash, 8) & 63 | 128), 1, 16), 'hex')::uuid
@@ -1316,7 +1333,8 @@ BEGIN
   ELSE
     EXECUTE derive INTO derived
     USING ARRAY['user', tenant, CASE WHEN is_uuid THEN user_id::uuid::text ELSE user_id END];
-    -- A UUID is usually the principal itself, but an application may derive each principal.
+    -- A user id that is a UUID is usually the principal itself. But an application may hash every
+    -- user id into a principal, so we try both.
     principals := CASE
       WHEN is_uuid AND tenant IS NULL THEN ARRAY[user_id::uuid, derived]
       ELSE ARRAY[derived]
@@ -1375,7 +1393,8 @@ BEGIN
     WHEN found.is_completed THEN nullif(abs(found.response_status), 102)
     ELSE found.first_status
   END;
-  -- In progress, this column has the attempt's id, which is the permission to mark the key.
+  -- While a key is in progress, resource_id holds the id of the attempt. We hide that id, because
+  -- whoever knows it can mark the key.
   resource_id := CASE WHEN found.is_completed THEN found.resource_id END;
   RETURN NEXT;
 END
@@ -1384,13 +1403,15 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_read_request IS
 'Internal: the part of idempotency_lookup that both installations share.';
 
--- Every role may call this function, because it needs the caller's own privileges on the table.
+-- It is safe to let every role call this function, because it runs with the caller's privileges, so
+-- the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_read_request TO PUBLIC;
--- Looks for secrets in the stored responses. An application that never stored its tokens does so
--- once it has keys, unless their routes have the rule one_time_secret.
+-- Looks for secrets in the stored responses. If a route returns a token, and lacks the rule
+-- one_time_secret, we store that token with the response, even if the application never stores it.
 --
--- idempotency_stored_secrets calls this function with the privileges of the table's owner, so it
--- must not call another one of ours. Nor may it return anything that comes from a response.
+-- idempotency_stored_secrets runs idempotency_search_secrets with the privileges of the table's
+-- owner. So idempotency_search_secrets must not call other functions of pg_idempotency, which the
+-- schema's owner could replace. Nor may it return anything that comes from a response.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_search_secrets(keys regclass, sample integer)
 RETURNS TABLE (action text, reason text, responses bigint)
@@ -1399,14 +1420,16 @@ SET search_path = pg_catalog, pg_temp
 SET jit = off
 AS $$
 DECLARE
-  -- A busy route must not crowd out a rare one, and a few large responses must not take long.
+  -- These limits keep a busy route from crowding out a rare one, and large responses from making
+  -- the search slow.
   responses_per_action constant integer := 10;
   responses_in_all constant integer := 1000;
   characters_per_response constant integer := 65536;
   stored_bytes_per_response constant integer := 262144;
-  -- A path can have a token itself, so we hide each segment that could be an id, except for "v1".
+  -- The path in an action can itself contain a token, so we hide each segment that could be an id,
+  -- except for a version such as "v1".
   an_id constant text := '/(?!v[0-9]+(?:[/ ]|$))(?:[^/ ]*[0-9][^/ ]*|[^/ ]{20,})';
-  -- Each reason, with a pattern for the text of a response. Capitals do not matter.
+  -- Maps each reason that we report to a pattern for the text of a response. Case is ignored.
   signs constant jsonb := jsonb_build_object(
     'a member or header whose name suggests a secret',
       '"[\w-]*(token|secret|passw|passphrase|api.?key|private.?key|credential|jwt|invit'
@@ -1455,7 +1478,8 @@ BEGIN
     LIMIT $4$query$, keys)
     USING sample, an_id, responses_per_action, responses_in_all
   LOOP
-    -- A whole response has a negative status, and its text in the member "body".
+    -- A negative response_status means that response_body holds the whole response, with the
+    -- members "headers" and "body" (or "base64"). Otherwise response_body is just the JSON body.
     EXECUTE format($query$
       SELECT body IS NULL AS is_large, body = '{"one_time_secret": true}' AS is_withheld,
         is_whole AND (body ? 'base64' OR concat(body #>> '{headers,Content-Type}',
@@ -1495,14 +1519,16 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_search_secrets IS
 'Internal: the part of idempotency_stored_secrets that both installations share.';
 
--- Every role may call this function, because it needs the caller's own privileges on the table.
+-- It is safe to let every role call this function, because it runs with the caller's privileges, so
+-- the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_search_secrets TO PUBLIC;
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
--- Binds the request's key to its fingerprint. That happens only when a step ends, because steps can
--- run beside and inside of each other. Returns the response of the request if the step must not
--- commit, or else NULL.
+-- Stores a row with the status 102 under the key of a request with steps, so that a request with
+-- another fingerprint cannot use that key. We do so when a step ends, and not when it begins,
+-- because the row's lock would block other steps that run at the same time or inside of this step.
+-- Returns the response for the client if the step must not commit, or else NULL.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
 LANGUAGE plpgsql
@@ -1517,7 +1543,8 @@ BEGIN
   WHERE k.principal_id = principal AND k.key = id
   AND k.response_status = 102
   AND k.request_sha256 = fingerprint
-  AND k.expires_at > clock_timestamp(); -- a volatile value, so not by the index on expires_at
+  -- clock_timestamp() is volatile, which keeps the planner from using the index on expires_at.
+  AND k.expires_at > clock_timestamp();
   IF FOUND THEN
     RETURN NULL;
   END IF;
@@ -1540,8 +1567,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
 'Internal: binds the key of a request with steps to its fingerprint.';
 
--- A savepoint that has written holds a lock on its own transaction id, which is newer than
--- claimed_by.
+-- A savepoint that has written holds a lock on its own transaction id. That id is newer than
+-- claimed_by, the id of the transaction that claimed the key.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -1569,7 +1596,8 @@ DECLARE
   is_undone boolean := response @> '{"undone": true}';
   sqlstates text[] := ARRAY(
     SELECT jsonb_array_elements_text(nullif(response -> 'sqlstates', 'null')));
-  -- has_effect means a hook, unless the request has steps. A rollback does not undo those.
+  -- The library sets has_effect if the handler has registered a hook, which a rollback would drop.
+  -- In a request with steps, has_effect can stand for those steps, which a rollback does not undo.
   has_hook boolean := response @> '{"has_effect": true}' AND NOT claim ? 'has_steps';
   claimed_by xid := (SELECT k.xmin FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
   is_not_modified boolean;
@@ -1579,17 +1607,19 @@ BEGIN
     RETURN 'again';
   END IF;
 
-  -- A 3xx that is not a success is rolled back, but a client that follows it may end at a success.
-  -- So it is refused after a write.
+  -- We roll back a 3xx other than 301 to 303 with a Location. But a client that follows the
+  -- redirect may get a 200, and believe that its write has happened. So after a write we raise an
+  -- error.
   IF status / 100 = 3 THEN
     is_not_modified := status = 304
       AND NOT is_undone
       AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
     has_written := @extschema@.idempotency_has_run_command(principal, id)
       AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
-    -- A 304 can follow an UPDATE that found no row, so we ask whether the handler's savepoint has
-    -- written. That answer counts only if there is a savepoint. idempotency_has_run_command has
-    -- just written, so asking again shows whether there is one.
+    -- A 304 is allowed after an UPDATE that found no row. The first call of
+    -- idempotency_savepoint_has_written, above, has ruled out a real write, but only if the handler
+    -- runs in a savepoint. Since then, idempotency_has_run_command has updated the key's row. So a
+    -- second call returns true exactly if there is a savepoint.
     is_not_modified := is_not_modified
       AND @extschema@.idempotency_savepoint_has_written(claimed_by);
     IF has_hook OR has_written AND NOT is_not_modified THEN
@@ -1648,7 +1678,7 @@ DECLARE
   concerns_drafts boolean;
   ignored text;
 BEGIN
-  -- The usual response has only these two members, which one expression can check.
+  -- A shortcut: the usual response has only status and headers, which one expression can check.
   IF (id IS NOT NULL
     AND principal IS NOT NULL
     AND jsonb_typeof(response -> 'status') = 'number'
@@ -1704,7 +1734,8 @@ BEGIN
       HINT = 'Respond with an error, or run that statement in a savepoint.';
   ELSIF opened ? 'step_key' THEN
     IF @extschema@.idempotency_place(principal, id) IS NULL THEN
-      -- The step has deleted its principal, so this call always raises an error.
+      -- The key's row is gone, because the step has deleted its principal. A step must not do that,
+      -- so this call raises IK003.
       PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened);
     END IF;
     refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
@@ -1712,8 +1743,9 @@ BEGIN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
   ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
-    -- idempotency_end checks whether a page or a redirect had an effect. That check works only
-    -- once, so if we make it here, we pass the answer on.
+    -- idempotency_end checks whether a page or a redirect had an effect, with
+    -- idempotency_has_run_command. That function works only once, because it writes itself. So if
+    -- we need its answer here, we pass has_effect on to idempotency_end.
     IF opened ? 'replaced_draft'
       OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
     THEN
@@ -1741,9 +1773,10 @@ BEGIN
       opened ? 'by_script', has_effect IS NOT FALSE, opened ->> 'replaced_draft');
   END IF;
 
-  -- Make the savepoint read-only, because a later write would commit although the stored response
-  -- does not know of it. The end of the savepoint lifts the setting, so deferred triggers can still
-  -- write. Without a savepoint they could not, so we set nothing then.
+  -- Make the handler's savepoint read-only, because a later write would commit although the
+  -- response is already stored. The setting ends with the savepoint, so deferred triggers can still
+  -- write at the commit. Without a savepoint the setting would block those triggers, so we do not
+  -- set it.
   ignored := CASE
     WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true)
   END;
@@ -1795,7 +1828,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_close IS
 'Internal: refuses the arguments of idempotency_close that make no sense.';
 
--- Every role may call these functions, because they need the caller's own privileges on the table.
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_bind_request,
   @extschema@.idempotency_savepoint_has_written,
@@ -1851,7 +1885,7 @@ DECLARE
   wrong text;
 BEGIN
   IF type IS NOT NULL AND headers IN (given, jsonb_object(ARRAY['content-type', type])) THEN
-    RETURN given; -- many responses have no other header
+    RETURN given; -- a shortcut for the many responses whose only header is Content-Type
   ELSIF headers IS NULL THEN
     PERFORM @extschema@.idempotency_require('headers', NULL);
   ELSIF jsonb_typeof(headers) <> 'object' THEN
@@ -1899,12 +1933,15 @@ SET enable_seqscan = off
 AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
-  -- PostgreSQL numbers the commands that write or lock rows. The first such commands are the INSERT
-  -- of the key, and the foreign key's check of its principal.
+  -- PostgreSQL numbers the commands of a transaction that write or lock rows. first_command is the
+  -- number of the INSERT that claimed the key. If the handler has run no such command, only the
+  -- foreign key's checks of that INSERT lie between it and our UPDATE below.
   first_command bigint := (
     SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
-  -- We count only checks that have surely run as a command, because one too many would hide a
-  -- write. From PostgreSQL 19 on, the check of a foreign key can do without a command.
+  -- The number of commands that the foreign key used to check the key's principal. We count only
+  -- checks that have surely run as a command, because otherwise we could take a write of the
+  -- handler for a check. From PostgreSQL 19 on, the check of a foreign key can do without a
+  -- command.
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
@@ -1920,7 +1957,7 @@ DECLARE
   ignored text;
 BEGIN
   IF place IS NULL THEN
-    RETURN true; -- the row is gone, so a command has deleted the principal
+    RETURN true; -- the key's row is gone, so the handler has written: it has deleted the principal
   END IF;
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 0
@@ -1935,8 +1972,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_has_run_command IS
 'Internal: whether a command has written or locked rows since a key was started, even if it was '
 'rolled back.';
 
--- If the request had no effect, the key is deleted, so the next request with it runs. Returns the
--- result of idempotency_store.
+-- Stores an HTML page or a redirect. If the request had no effect, the key is deleted instead, so
+-- the next request with that key runs. Returns the result of idempotency_store.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_page(
   principal uuid, id uuid, status integer, whole jsonb, resource_id uuid, claim jsonb)
 RETURNS boolean
@@ -1949,7 +1986,9 @@ DECLARE
   is_in_savepoint boolean :=
     @extschema@.idempotency_store(principal, id, -status, whole, resource_id, NULL, claim);
 BEGIN
-  -- Most redirects follow a write, so only a page is worth the costlier check of the locks.
+  -- has_effect is also true after a command that only locked rows or was rolled back.
+  -- idempotency_may_have_written is more exact, but slower, because it reads pg_locks. Most
+  -- redirects do follow a write, so we call it only for a page with a 2xx status.
   IF has_effect AND status < 300 THEN
     has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
   END IF;
@@ -1964,7 +2003,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_store_page IS
 'Internal: stores a page or a redirect, but only if the operation may have had an effect.';
 
--- The planner inlines the next three functions. given has the handler's headers, or is NULL.
+-- The planner inlines the next three functions. Their argument "given" holds the handler's headers,
+-- or is NULL.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_page(given jsonb)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -1981,8 +2021,9 @@ RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Lo
 COMMENT ON FUNCTION @extschema@.idempotency_succeeds IS
 'Internal: whether a response is a success, which includes a redirect from 301 to 303.';
 
--- An error page is not stored, so the corrected form can use the key. Nor is an error with a
--- secret.
+-- Tells whether an error response is stored. An HTML error page is not, so that a person can
+-- correct the form and send it again with the same key. An error with a one-time secret is not
+-- stored either.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_final_error(
   status integer, given jsonb, is_secret boolean)
 RETURNS boolean
@@ -1994,14 +2035,18 @@ RETURN status = ANY (@extschema@.idempotency_final_errors())
 COMMENT ON FUNCTION @extschema@.idempotency_is_final_error IS
 'Internal: whether a response is an error that is stored.';
 
--- given has the handler's headers, and ours has the headers that we would make from the JSON.
+-- Tells whether storing only the JSON body is enough to replay a response. The argument "given"
+-- holds the handler's headers, and "ours" holds the headers that a replay would derive from
+-- "document", the parsed body.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_plain(body text, document jsonb, given jsonb, ours json)
 RETURNS boolean
 LANGUAGE plpgsql
 AS $$
 BEGIN
   IF (document IS NULL) <> (body IS NULL) OR document -> 'one_time_secret' IS NOT NULL THEN
-    RETURN false; -- the member one_time_secret could be taken for the row of a spent secret
+    -- We store {"one_time_secret": true} in place of a secret, so a replay could mistake a body
+    -- with that member for a withheld secret.
+    RETURN false;
   END IF;
   RETURN given - 'Content-Type' <@ ours::jsonb
     AND (NOT given ? 'Content-Type'
@@ -2013,8 +2058,10 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
 'Internal: whether a retry gets the same response from its JSON alone.';
 
--- Avoids jsonb for a large body, because PostgreSQL takes 40 times the size of a text to make jsonb
--- of it, and prints the zeros of each exponent. The operator -> of the type json builds no tree.
+-- Returns only the members id, version and code of a large body, or NULL for a small body. We avoid
+-- jsonb for a large body, because the conversion takes 40 times the text's size in memory.
+-- Exponents count as size, because jsonb prints a number such as 1e9999 with all its zeros. The
+-- operator -> of the type json builds no tree.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -2022,7 +2069,8 @@ AS $$
 DECLARE
   ceiling CONSTANT integer := 2 * 1024 * 1024;
   size bigint := octet_length(body);
-  valid json := body::json;  -- parse first: a string without an end would make the search slow
+  -- Parse first, because an unterminated string would make the regular expression below slow.
+  valid json := body::json;
 BEGIN
   IF size <= ceiling THEN
     SELECT size + coalesce(sum(left(token[1], 8)::integer), 0) INTO size
@@ -2031,7 +2079,9 @@ BEGIN
   IF size <= ceiling THEN
     RETURN NULL;
   ELSIF json_typeof(valid) <> 'object' THEN
-    RETURN '{}'; -- each search of a long array would take memory for all of its elements
+    -- Only an object has members. On a long array, the operator -> below would take memory for all
+    -- of its elements.
+    RETURN '{}';
   END IF;
   RETURN (
     SELECT coalesce(jsonb_object_agg(name, value::jsonb), '{}')
@@ -2045,8 +2095,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
 'Internal: the members of a body that decide about the response and its headers, or null if the '
 'body is small enough for jsonb.';
 
--- This function reads the text twice, but builds no tree. It keeps all members of the outermost
--- level for a moment, so it is not for a body of several megabytes.
+-- Returns only the members id, version and code of a body above jsonb_limit. This function reads
+-- the text twice, but builds no tree. It keeps all members of the outermost level in memory for a
+-- moment, so it is not for a body of several megabytes.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_above_limit(body text)
 RETURNS jsonb
 LANGUAGE plpgsql STABLE
@@ -2069,9 +2120,12 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_members_above_limit IS
 'Internal: the members that decide about a response above jsonb_limit, and about its headers.';
 
--- id is NULL for a request without a key. given has the handler's headers, and if it is NULL, the
--- response is JSON. The body is text or binary, and never empty. expiry and claim are passed on to
--- idempotency_store.
+-- Stores a final response under its key, and returns the headers to send. The arguments are:
+--
+--   id                  the key, or NULL for a request without a key
+--   body, binary_body   at most one of them is set, and neither is an empty string
+--   given               the handler's headers, or NULL to treat the body as JSON
+--   expiry, claim       passed on to idempotency_store
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end(
   principal uuid, id uuid, status integer, body text, binary_body bytea, given jsonb,
   is_secret boolean, has_effect boolean, resource_id uuid, location text,
@@ -2106,7 +2160,8 @@ BEGIN
     BEGIN
       IF is_above_limit AND size <= 2 * 1024 * 1024 THEN
         members := @extschema@.idempotency_members_above_limit(body);
-      -- Most bodies are short, and have nothing like an exponent.
+      -- A body can be too large for jsonb if it is long, or if a number in it has a large exponent,
+      -- which jsonb prints in full. Most bodies are neither, and skip the exact check.
       ELSIF given IS NOT NULL
         AND (size > 2 * 1024 * 1024 OR body ~ '[eE][-+]?[0-9]{3,}([],}[:space:]]|$)')
       THEN
@@ -2136,7 +2191,7 @@ BEGIN
     AND status / 100 = 2
     AND NOT document ? 'one_time_secret'
   THEN
-    is_plain := true; -- the usual case, in less time
+    is_plain := true; -- a shortcut for the usual response, which saves calling idempotency_is_plain
   ELSE
     is_plain := given IS NULL
       OR binary_body IS NULL AND members IS NULL
@@ -2153,7 +2208,9 @@ BEGIN
   -- final response yet either, so nothing is stored.
   IF id IS NULL OR status = 409 AND document ->> 'code' = 'request_in_progress' THEN
     RETURN (@extschema@.idempotency_succeeds(status, given), headers, NULL::text, NULL::boolean);
-  ELSIF is_secret THEN -- stored with a 2xx, because a replay recognizes a secret only then
+  ELSIF is_secret THEN
+    -- We store a placeholder in place of the secret. Its status is always a 2xx, because a replay
+    -- recognizes the placeholder only in a row with such a status.
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
         '{"one_time_secret": true}', resource_id, expiry, claim));
@@ -2188,8 +2245,8 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_members_above_limit,
   @extschema@.idempotency_end
 TO PUBLIC;
--- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here is in the language sql,
--- because PostgreSQL would parse and plan it again in each request.
+-- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here uses LANGUAGE sql,
+-- because PostgreSQL would parse and plan such a function again in each request.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_number(number text)
 RETURNS text
@@ -2221,7 +2278,9 @@ BEGIN
   digits := ltrim(parts[1] || parts[2], '0');
   point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
   digits := rtrim(digits, '0');
-  -- PostgreSQL prints one digit too many if the shortest digits lie half way between two doubles.
+  -- RFC 8785 needs the shortest decimal that reads back as the same double. If that decimal lies
+  -- exactly half way between two doubles, PostgreSQL prints a longer one. So we round off one
+  -- digit, and use the result if it is still the same double.
   shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
   IF length(digits) > 15
     AND point < 300
@@ -2244,8 +2303,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_number IS
 'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
 
--- U+0000 cannot be in a text: idempotency_canonical_json has put U+0001 U+0001 in its place, and
--- U+0001 U+0002 in place of U+0001.
+-- Writes a string as JSON, and undoes the escaping of idempotency_canonical_json. PostgreSQL's type
+-- text cannot hold U+0000, so that function has replaced U+0000 with U+0001 U+0001, and U+0001 with
+-- U+0001 U+0002.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_string(value text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -2274,7 +2334,7 @@ DECLARE
   canonical text;
   has_duplicate boolean;
 BEGIN
-  IF depth > 500 THEN -- the server's stack has room for about 650
+  IF depth > 500 THEN -- PostgreSQL's stack has room for about 650 levels
     RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
   END IF;
   CASE json_typeof(value)
@@ -2415,7 +2475,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(
   value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
 RETURNS uuid
 LANGUAGE plpgsql STABLE
--- A fixed path, or PostgreSQL would plan the function again whenever callers' paths alternate.
+-- search_path is fixed, because PostgreSQL plans the function again whenever that setting changes.
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -2452,11 +2512,14 @@ BEGIN
       OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
   THEN
     RETURN bare::uuid;
-  ELSIF NOT is_quoted AND bare !~ '^[!#-+.-~-]*$' THEN -- a comma separates two keys
+  ELSIF NOT is_quoted AND bare !~ '^[!#-+.-~-]*$' THEN
+    -- An unquoted key has no spaces, quotes or commas. A comma means that two headers were joined.
     RETURN NULL;
   ELSIF length(bare) BETWEEN 1 AND 255
     AND (format = 'text'
-      OR is_quoted AND bare ~ '^[0-9]{1,20}$') -- some browsers send such a number with each form
+      -- Some browsers add their own Idempotency-Key to each form: a quoted number of up to 20
+      -- digits. We accept such a key in every format.
+      OR is_quoted AND bare ~ '^[0-9]{1,20}$')
   THEN
     RETURN @extschema@.idempotency_key(bare);
   END IF;
@@ -2469,8 +2532,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
 'this session''s `key_format`, so use `idempotency_lookup` to find a request. '
 'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
--- A key in the format text becomes a hash with the same UUID version as a step's key. A client
--- cannot choose that hash, so only a UUID that the client has sent itself counts.
+-- Tells whether a client may have aimed its key at the row of a step, whose key is a version 8
+-- UUID. A key in the format text is hashed to version 8 too, but the client cannot choose that
+-- hash. So the result is true only if the header, "given", contains the UUID itself.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -2480,7 +2544,8 @@ RETURN key::text LIKE '______________8%'
 COMMENT ON FUNCTION @extschema@.idempotency_could_be_step IS
 'Internal: whether the client has sent this very key, and it is of the kind that steps have.';
 
--- PostgreSQL on Windows refuses client_connection_check_interval.
+-- Makes PostgreSQL check each second whether the connection is still open, so that a killed
+-- application frees its key. Windows is left out, because PostgreSQL refuses the setting there.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_watch_client()
 RETURNS text
 LANGUAGE sql
@@ -2539,14 +2604,16 @@ DECLARE
   ignored text;
 BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
-    RETURN; -- the header has no effect
+    RETURN; -- without a principal or a key, the request runs unprotected
   ELSIF id IS NULL THEN
     SELECT p.status, p.headers, p.body INTO status, headers, body
     FROM @extschema@.idempotency_problem('validation_failed', correlation_id, key) AS p;
     RETURN;
   END IF;
 
-  -- Libraries of 1.2 run their steps with this function, always in the format text.
+  -- The label "(header) " records that a client, and not a step, has chosen this key. In the format
+  -- text we cannot know that, because libraries of 1.2 run their steps through this function,
+  -- always in that format.
   IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
     label := '(header) ';
   END IF;
@@ -2607,8 +2674,9 @@ BEGIN
     AND contype = 'f'
     AND conparentid = 0
     AND ours.attname = 'principal_id'
-    -- We skip the check if our owner cannot see all principals, or must not run code of their
-    -- table's owner. The claim of the key then decides.
+    -- Skip the lookup if this function's owner cannot see all principals. Also skip it if the owner
+    -- of the principals table lacks the privileges of this function, because a read can run that
+    -- owner's code. We then return true, and leave the check to the foreign key at the claim.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
     AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
@@ -2648,8 +2716,10 @@ DECLARE
   claim @extschema@.idempotency_claim_result;
 BEGIN
   IF principal_id IS NULL OR key IS NULL THEN
-    RETURN; -- the header has no effect
-  ELSIF id IS NULL THEN -- a service can have another key_format than this session
+    RETURN; -- without a principal or a key, there is nothing to find
+  ELSIF id IS NULL THEN
+    -- The key is invalid in this session's key_format. The service that stored it may use another
+    -- format, so we look it up in the format text, which accepts every key.
     id := @extschema@.idempotency_key_of_header(key, 'text');
     PERFORM FROM @extschema@.idempotency_keys AS k
     WHERE k.principal_id = principal_id AND k.key = id;
@@ -2680,7 +2750,8 @@ BEGIN
     END IF;
   ELSIF stored.expires_at <= coalesce(at, clock_timestamp()) THEN
     RETURN;
-  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN -- own commits
+  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN
+    -- An attempt with own commits holds the key.
     SELECT p.status, p.headers, p.body INTO status, headers, body
     FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
   ELSIF stored.state = 'completed' THEN
@@ -2702,7 +2773,7 @@ BEGIN
 END
 $$;
 
--- given has the handler's headers. If it is NULL, the response is JSON.
+-- The argument "given" holds the handler's headers. If it is NULL, the body is treated as JSON.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_text(
   principal_id uuid, key text, status integer, body text, one_time_secret boolean,
   resource_id uuid, location text, given jsonb)
@@ -2789,12 +2860,14 @@ REVOKE ALL ON FUNCTION
 FROM PUBLIC;
 -- The cleanup in PL/pgSQL.
 
--- A key stays for wait_timeout after it has expired, because a retry may still wait for its
--- request. This function uses the settings that its caller has read.
+-- Deletes one batch of expired keys. A key stays for wait_timeout after it has expired, because a
+-- retry may still wait for its request. A SECURITY DEFINER function must not call
+-- idempotency_setting, so the caller does that first, which leaves the values in
+-- idempotency_valid.*.
 --
 -- While an old transaction runs, such as a dump, the index keeps the entries of deleted keys. To
--- skip them, a batch begins at the time in idempotency_cleanup.reached, and leaves its own end
--- there.
+-- skip those entries, a batch begins at the expiry time in the setting idempotency_cleanup.reached,
+-- and stores the last expiry time that it has deleted there for the next batch.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer)
 RETURNS integer
 LANGUAGE plpgsql SECURITY DEFINER
@@ -2837,8 +2910,10 @@ BEGIN
       HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
   END IF;
 
-  -- Only the extension can bypass a forced policy. A policy for a single principal would hide all
-  -- keys without an error, so we try the policies on an expired key of a principal that nobody has.
+  -- With FORCE ROW LEVEL SECURITY, the policies apply to this function too. Only the extension can
+  -- bypass them. A policy that shows a single principal would hide the expired keys without an
+  -- error. So we evaluate the policies on a made-up expired key of a random principal, and raise an
+  -- error if they would hide that key.
   IF row_security_active('@extschema@.idempotency_keys') THEN
     SELECT string_agg(allows, ' AND ') INTO policies
     FROM unnest('{r, w, d}'::"char"[]) AS command, LATERAL (
@@ -2916,7 +2991,8 @@ REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;
 -- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
 -- the library what to do next.
 
--- If the form has several different keys, they become a list, which is refused as two headers are.
+-- Returns the key in the hidden fields of a form. Several different keys are joined with commas, so
+-- that the request is refused like one with two Idempotency-Key headers.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_form_key(fields jsonb)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -2935,14 +3011,16 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_form_key IS
 'Internal: the values of the hidden field of a form as one key.';
 
--- Default privileges or a restore can let every role call idempotency_add_own_principal. That
--- function runs as its owner and cannot see who calls it, but the check of this domain can.
+-- This domain keeps roles other than idempotency_app from using idempotency_add_own_principal, even
+-- if default privileges or a restore let every role execute it. That function runs as its owner, so
+-- it cannot see who calls it. But the CHECK of its argument's domain runs as the caller.
 CREATE DOMAIN @extschema@.idempotency_id_from_app AS uuid
 CONSTRAINT caller_is_idempotency_app
 CHECK (pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE') IS TRUE);
 
--- This function checks again that the table is ours. It cannot use idempotency_own_principals,
--- because a function with SECURITY DEFINER calls none of ours.
+-- This function checks that we have created the table principals, although its caller has done so.
+-- It cannot use idempotency_own_principals for that, because a SECURITY DEFINER function must not
+-- call our other functions, which the schema's owner could replace.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id @extschema@.idempotency_id_from_app)
 RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER
@@ -2989,12 +3067,14 @@ AS $$
 DECLARE
   was_draft boolean;
 BEGIN
-  FOR tries IN 1..100 LOOP -- more than the requests of one form that run at the same time
+  -- Concurrent requests of the same form can each store a new draft, so we may need several tries.
+  -- No form has 100 requests running at once.
+  FOR tries IN 1..100 LOOP
     SELECT * INTO was_draft, replaced_draft
     FROM @extschema@.idempotency_take_draft(
       '@extschema@.idempotency_keys', principal, id, fingerprint);
-    -- Claim again even without a draft, because the first click of a double click may have replaced
-    -- the draft just now.
+    -- Claim again even if we found no draft. The first click of a double click may have replaced
+    -- the draft just now, and then the second click gets a replay.
     claim := @extschema@.idempotency_claim(
       principal, id, action, fingerprint, ttl, NULL, true, id, attempt);
     EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
@@ -3030,6 +3110,7 @@ BEGIN
     END IF;
   END IF;
 
+  -- Find out whether the stored response is the caller's own, from a COMMIT whose reply was lost.
   -- We compare created_at too, because after a failover another transaction can have the same xid.
   IF claim.outcome = 'replay' AND claim.created_at = (previous ->> 'created_at')::timestamptz THEN
     IF pg_xact_status((previous ->> 'xid')::xid8) = 'committed' THEN
@@ -3069,7 +3150,7 @@ DECLARE
   step_key uuid;
   attempt uuid;
   marks_first boolean := false;
-  meeting record;
+  checked record;
   action text;
   fingerprint bytea;
   older bytea[];
@@ -3084,7 +3165,7 @@ DECLARE
   opened text;
   ignored text;
 BEGIN
-  -- The usual request has only strings, which one expression can check.
+  -- A shortcut: the usual request has only string members, which one expression can check.
   IF (
     CASE jsonb_typeof(request) WHEN 'object' THEN
       request - '{user, key, key_format, action, fingerprint, location, correlation_id, tenant,
@@ -3207,14 +3288,14 @@ BEGIN
       IF marks_first THEN
         PERFORM @extschema@.idempotency_unmark_lost_claim(principal, key, attempt);
       END IF;
-      meeting := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
+      checked := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
         coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
-      IF meeting.verdict = 'free' THEN
+      IF checked.verdict = 'free' THEN
         claim := @extschema@.idempotency_claim(
           principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
-      ELSIF meeting.verdict <> 'running' THEN
+      ELSIF checked.verdict <> 'running' THEN
         RETURN @extschema@.idempotency_after_attempt(
-          meeting.verdict, meeting.first_status, request ->> 'correlation_id');
+          checked.verdict, checked.first_status, request ->> 'correlation_id');
       END IF;
     END IF;
     IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
@@ -3262,8 +3343,10 @@ BEGIN
 END
 $$;
 
--- A step's claim needs most members, because the end of a step binds the key of the request. So
--- does an attempt's claim, because its end puts the key back if a crash has lost it.
+-- Returns the optional members of the claim, which the library passes on to idempotency_close. The
+-- claim of a step includes the action, fingerprint and ttl, because idempotency_close stores the
+-- row of the step's request. The claim of an attempt includes the fingerprint and ttl, because
+-- idempotency_close inserts the key again if a crash has lost it.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
   request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
   attempt uuid)
@@ -3302,7 +3385,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_passed_on IS
 'Internal: the members that only some claims pass on to idempotency_close.';
 
--- Every role may call these functions, because they need the caller's own privileges on the table.
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_form_key,
   @extschema@.idempotency_claim_over_draft,
@@ -3311,18 +3395,20 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_passed_on
 TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
--- Own commits in PL/pgSQL: the mark, and the ways from idempotency_open and idempotency_close to
--- the rules in sql/own_commits.sql.
+-- Own commits in PL/pgSQL: idempotency_mark, and the functions through which idempotency_open and
+-- idempotency_close call the shared rules in sql/own_commits.sql.
 
--- idempotency_mark runs with the privileges and the search path of its caller. It is apart from
--- idempotency_set_mark, because a function with SECURITY DEFINER calls none of ours.
+-- idempotency_mark runs with the privileges and the search path of its caller. It is separate from
+-- idempotency_set_mark, which is SECURITY DEFINER and so must not call our other functions, because
+-- the schema's owner could replace them.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_mark(
   principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 AS $$
 BEGIN
-  -- A shortcut: idempotency_read_setting stores a blank once the session has found the list empty.
+  -- Do not mark if the transaction has written only to bookkeeping_tables. The first condition is a
+  -- shortcut: if that list is empty, idempotency_read_setting caches it as a single space.
   IF pg_catalog.current_setting('idempotency.bookkeeping_tables', true) IS DISTINCT FROM ' '
     AND always IS NOT TRUE
     AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL
@@ -3367,8 +3453,9 @@ BEGIN
     IF to_regclass('pg_catalog.pg_dist_object') IS NULL THEN
       RETURN false;
     END IF;
-    -- A write on a worker of Citus leaves only a lock here, and a function that Citus has
-    -- delegated to a worker leaves nothing.
+    -- With Citus, a transaction can have written without getting a transaction id on this node. A
+    -- write on a worker leaves only a lock here, and a function that Citus has delegated to a
+    -- worker leaves nothing.
     IF NOT EXISTS (
         SELECT FROM pg_locks
         JOIN pg_class ON oid = relation
@@ -3416,7 +3503,8 @@ BEGIN
       WHERE polrelid = '@extschema@.idempotency_keys'::regclass
       AND polpermissive AND polcmd IN ('w', '*')
       AND (role = 0 OR pg_has_role(role, 'USAGE'))
-      -- The cleanup's policy does not count, because it shows only expired keys.
+      -- Ignore a policy on expires_at alone, such as the one that we recommend for the cleanup,
+      -- because it shows only expired keys, and so does not let the owner mark a running key.
       AND (condition NOT LIKE '%expires_at%' OR condition LIKE '%principal_id%'))
     THEN
       RAISE insufficient_privilege USING
@@ -3641,7 +3729,8 @@ TO PUBLIC;
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
 
--- kinds maps each known member to its kind, in the words of the error message.
+-- Raises an error unless the JSON object has only known members of the right types. kinds maps each
+-- known member to its type, in the words that the error uses, as in {"status": "a number"}.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_members(argument text, object jsonb, kinds jsonb)
 RETURNS void
 LANGUAGE plpgsql IMMUTABLE
@@ -3746,14 +3835,17 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_fingerprint_of,
   @extschema@.idempotency_with_response
 TO PUBLIC;
--- The functions that report on the keys to roles which may not read the table.
+-- The reports on the keys. A role can be allowed to call them without being allowed to read the
+-- table idempotency_keys.
 --
--- They run with the privileges of their owner. The owner of the schema can replace what we call by
--- name, so their bodies are in standard SQL, which PostgreSQL binds when it creates a function.
--- Whoever drops one of the functions that they call has to drop them too.
+-- The reports run with the privileges of their owner. The owner of the schema could replace a
+-- function that a report calls by name. So their bodies are in standard SQL (BEGIN ATOMIC), whose
+-- calls PostgreSQL resolves when it creates the report. A function that a report calls can then be
+-- dropped only together with that report.
 
--- A forced policy can show the keys of one principal, but a report on all keys needs a policy that
--- hides nothing. Otherwise the report would miss keys in silence.
+-- Returns the table of keys, or raises an error if a report would silently miss keys. With FORCE
+-- ROW LEVEL SECURITY, the policies apply to the reports too. A policy that shows the keys of
+-- app.principal is enough for a lookup, but a report on all keys needs a policy that hides nothing.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_to_read(needs_all_keys boolean)
 RETURNS regclass
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -3834,8 +3926,8 @@ REVOKE ALL ON FUNCTION
   @extschema@.idempotency_open_cases,
   @extschema@.idempotency_stored_secrets
 FROM PUBLIC;
--- The responses that the server makes, in PL/pgSQL: our problem documents, and stored responses
--- with their headers.
+-- Builds the responses that PostgreSQL hands to the library, in PL/pgSQL: our problem documents,
+-- and stored responses with their headers.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_problem(
   code text, correlation_id text, key text DEFAULT NULL, key_format text DEFAULT NULL)
@@ -3939,7 +4031,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_problem IS
 'Internal: the response for an error of pg_idempotency (RFC 9457).';
 
--- In PL/pgSQL, because PostgreSQL would plan a function in the language sql again in each request.
+-- This function uses PL/pgSQL, because with LANGUAGE sql PostgreSQL would plan it in each request.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_headers(
   status integer, body jsonb, resource_id uuid, location text, is_replay boolean)
 RETURNS json
@@ -4072,7 +4164,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_first_response,
   @extschema@.idempotency_response
 TO PUBLIC;
--- How many keys there are, and their size. Both installations have this function.
+-- idempotency_stats() reports the number and the size of the keys. Both installations have it.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
   OUT keys bigint,
@@ -4085,7 +4177,8 @@ LANGUAGE plpgsql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -4130,12 +4223,13 @@ BEGIN
     END IF;
   END LOOP;
 
-  -- Citus keeps the rows in shards. The inner query cannot be planned without Citus.
+  -- Citus keeps the rows in shards, so we add up the shards. The two IFs are nested, because a
+  -- query on pg_dist_partition cannot be planned without Citus.
   IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
     IF EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = name) THEN
       SELECT sum(greatest(sizes[1], 0)), sum(sizes[2]), sum(sizes[3])
       INTO keys, table_bytes, index_bytes
-      FROM run_command_on_shards(name, -- a worker has its own search path
+      FROM run_command_on_shards(name, -- a Citus worker has its own search path, so qualify names
         'SELECT ARRAY[reltuples::pg_catalog.int8, '
           'pg_catalog.pg_table_size(oid), pg_catalog.pg_indexes_size(oid)] '
         'FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) %L::pg_catalog.regclass',
@@ -4156,14 +4250,15 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
   command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
   cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
   cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
-  -- Few roles may read cron.database_name, but all may ask whether a library has defined it.
+  -- Few roles may read cron.database_name, but every role may ask whether pg_cron has defined it.
   cron_is_loaded boolean := 'NO_SHOW_ALL' <> ALL (pg_settings_get_flags('cron.database_name'));
   -- pg_cron accepts a schedule in seconds since version 1.5. If it is installed in another
   -- database, we assume the version that the server offers.
@@ -4175,7 +4270,8 @@ DECLARE
         '1.5')
       FROM '^[0-9.]+'),
     '.')::integer[] >= '{1,5}';
-  -- Only a superuser can name the role of a job, and a managed server has none.
+  -- The command in the hint below names the job's role only if our extension is installed. Only a
+  -- superuser may name that role, and users of the SQL-only installation often have no superuser.
   for_role text := (
     SELECT format(', username => %L', CURRENT_USER)
     FROM pg_extension
@@ -4245,8 +4341,9 @@ $$;
 
 -- idempotency_install grants the function to idempotency_worker.
 REVOKE ALL ON FUNCTION @extschema@.idempotency_schedule_cleanup FROM PUBLIC;
--- The SQL that is the same in the extension and in the SQL-only installation. The server, or
--- migrations/migrate, fills in the schema.
+-- Small functions and a view that are the same in the extension and in the SQL-only installation.
+-- PostgreSQL, or migrations/migrate, replaces the placeholder extschema with the name of our
+-- schema.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
 RETURNS boolean
@@ -4255,18 +4352,20 @@ SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off
 AS $$
 BEGIN
-  -- Any lock above that of a read counts as a write, since it stays until the commit or rollback.
-  -- The exception is RowShareLock, which SELECT FOR UPDATE takes without changing a row.
+  -- Any table lock stronger than the AccessShareLock of a SELECT counts as a write, because the
+  -- lock stays until the commit or rollback. RowShareLock does not count, because SELECT FOR UPDATE
+  -- takes it without changing a row.
   --
-  -- The table of keys has its own rule. The claim has written there, so the lock of a write proves
-  -- nothing. But RowShareLock counts: a library of 1.2 reports the effect of a step by locking the
-  -- row of that step.
+  -- For the table of keys, the rule is reversed. Our own claim has written there, so a write lock
+  -- proves nothing. But RowShareLock counts, because the libraries of version 1.2 report the effect
+  -- of a step by locking the row of that step.
   PERFORM FROM pg_locks
   WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
   AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
   AND NOT EXISTS (
     SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't')
-    OFFSET 0);  -- one search for each lock, and no join with all tables
+    -- OFFSET 0 makes the planner look up pg_class once for each lock, and not join all of it.
+    OFFSET 0);
   IF FOUND OR NOT current_setting('track_counts')::boolean THEN
     RETURN true;
   END IF;
@@ -4292,11 +4391,13 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
-  -- A table of another name, such as the users of the application, is not ours to fill.
+  -- We insert only into a table named principals. If the foreign key refers to another table, such
+  -- as the application's users, the application has to add the row.
   principals regclass := (
     SELECT confrelid
     FROM pg_constraint
@@ -4309,7 +4410,7 @@ BEGIN
   IF principals IS NULL THEN
     RETURN false;
   END IF;
-  -- No ON CONFLICT, because Citus would then need the privilege UPDATE too.
+  -- The INSERT has no ON CONFLICT, because with Citus the caller would then need UPDATE too.
   EXECUTE format('INSERT INTO %s (id) VALUES ($1)', principals) USING id;
   RETURN true;
 EXCEPTION WHEN unique_violation THEN
@@ -4333,7 +4434,8 @@ RETURNS regclass
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
-  -- If the application has made or extended the table, it is not ours: a row may be an account.
+  -- The table principals is not ours if the application has created it or added columns. A row may
+  -- then be a user's account, which we must not create with the privileges of the table's owner.
   SELECT confrelid
   FROM
     coalesce(
@@ -4342,7 +4444,8 @@ AS $$
     to_regclass(home::regnamespace || '.principals') AS principals,
     pg_constraint
   WHERE conrelid = to_regclass(home::regnamespace || '.idempotency_keys') AND confrelid = principals
-  -- The migration makes only the comment. idempotency_install adds the constraint.
+  -- Either of two signs shows that we have created principals: the COMMENT ON of migration 00001,
+  -- or the constraint made_by_pg_idempotency, which idempotency_install adds.
   AND (
     EXISTS (
       SELECT FROM pg_constraint
@@ -4356,7 +4459,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
--- The body has no quotes, so it is bound to the functions that it calls, and not to their names.
+-- The body is standard SQL (RETURN) and not a string, so PostgreSQL resolves the functions in it
+-- once, at creation. The call therefore still works after our schema is renamed.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_adds_as_owner()
 RETURNS boolean
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -4388,8 +4492,10 @@ FROM pg_catalog.pg_locks AS waiting
 JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
 WHERE NOT waiting.granted
 AND activity.datname = pg_catalog.current_database()
-AND (waiting.locktype = 'userlock' -- with Citus
-  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL) -- has not written yet
+-- With Citus, a session waits for a key on a userlock. Otherwise it waits for the transaction that
+-- holds the key, and has no transaction id yet, because the claim is its first write.
+AND (waiting.locktype = 'userlock'
+  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL)
 AND EXISTS (
   SELECT FROM pg_catalog.pg_locks AS used
   JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
@@ -4424,20 +4530,24 @@ BEGIN
   INTO stored, fingerprint
   USING principal, id;
 
-  -- A step goes by the label alone, because a step's row can have any action: the C++ library of
-  -- 1.2 stored the action of the request there.
+  -- The caller is a step, so the stored row belongs to a client's key if its action begins with a
+  -- label such as "(header) ". The rest of the action proves nothing, because the C++ library of
+  -- 1.2 stored the request's own action in the row of a step.
   IF is_step THEN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
-  -- All other libraries append the step's name to the action. Libraries of 1.2 pass a step's key as
-  -- if it were a header, so either the stored row or the caller can be the step.
+  -- Except for the C++ library of 1.2, libraries append a space and the step's name to the action.
+  -- So if one action extends the other, the longer one belongs to a step. That can be the caller's
+  -- action too, because libraries of 1.2 pass a step's key as if it were a header.
   IF action IS NOT NULL THEN
     RETURN (starts_with(stored, action || ' ')
       OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
   END IF;
 
-  -- idempotency_find_request passes no action. The row is a step if another row is its request.
+  -- idempotency_find_request passes no action to compare with. So we look for the request that the
+  -- stored row would be a step of: a row with the same fingerprint, whose action is the beginning
+  -- of the stored action. A row with a label, or without a space in its action, is never a step.
   IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
     RETURN false;
   END IF;
@@ -4456,8 +4566,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
 'Internal: whether a client''s key has hit the row of a step, or a step that of a client''s key, '
 'which can happen because a client can compute the key of a step.';
 
--- If was_draft is true and draft is null, nothing was deleted, as when a concurrent request was
--- faster.
+-- Deletes the draft with this key so that a changed form can claim the key, and returns the deleted
+-- row as JSON in draft. If was_draft is true and draft is null, nothing was deleted: the draft has
+-- the same fingerprint, or a concurrent request has deleted it first.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -4515,8 +4626,8 @@ BEGIN
         action text, request_sha256 bytea, response_status smallint, response_body text,
         resource_id uuid, created_at timestamptz, expires_at timestamptz)$query$, keys)
     USING principal, id, replaced_draft::json;
-  -- The key stays usable if a script has sent the form, because the person still sees that form, or
-  -- if the request had no effect.
+  -- Label the row as a draft, so that the form can use its key again. We do that if a script has
+  -- sent the form, because the person still sees that form, or if the request had no effect.
   ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
     EXECUTE format($query$
       UPDATE %s
@@ -4535,7 +4646,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_take_draft,
   @extschema@.idempotency_end_form
 TO PUBLIC;
--- The keys of handlers that keep their own commits. docs/protocol.md has the rules.
+-- Manages the keys of handlers that keep their own commits. docs/protocol.md has the rules.
 --
 -- Such a key is committed while it is in progress. The table cannot get another column, so the row
 -- uses the columns that are empty until there is a response:
@@ -4547,8 +4658,8 @@ TO PUBLIC;
 --                    first_status  the status of an unstored response, which has ended the attempt
 --
 -- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
--- So keep_until is unknown_outcome_ttl, which is at least a day, after the time of a takeover, and
--- a new row expires at keep_until.
+-- So a new row expires at keep_until, which is no earlier than the time of the claim plus
+-- takeover_after plus unknown_outcome_ttl. The last of these settings is at least a day.
 --
 -- Both installations call these functions, with the privileges of their own caller. The statements
 -- here are planned anew in each call, so each installation has its own code for the usual request:
@@ -4590,13 +4701,15 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Any request can take over from an attempt that has failed. Only a request with own commits
-  -- takes over from a silent attempt, or from its own claim whose reply was lost.
+  -- The attempt has no mark. If it has ended with a status, any request can take the key over.
+  -- Otherwise only a request with own commits can, in two cases: the attempt is older than
+  -- takeover_after, or it is the caller's own attempt, which never got the reply to its claim.
   IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
     RETURN;
   END IF;
 
-  -- A mark that is about to commit holds this lock, and so does a retry that was faster.
+  -- If the row is locked, a mark is about to commit, or another retry is taking the key over. We
+  -- then skip the row, and the verdict stays running.
   EXECUTE format($query$
     SELECT true
     FROM %s
@@ -4616,10 +4729,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
 'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
 'key if that attempt has committed nothing and a retry can take over.';
 
--- A retry waits for a running attempt only while that attempt is younger than the wait limit. An
--- older one may have died with its process, and in most servers a waiting retry holds a thread. So
--- its client is told to come back after half of the attempt's age, but within a minute, and in time
--- for the takeover. running_ms is the attempt's age, or null if the retry must not wait.
+-- Decides whether a retry waits for a running attempt. It waits only while the attempt is younger
+-- than the wait limit, because an older attempt may have died with its process, and in most HTTP
+-- servers a waiting retry holds a thread.
+--
+-- running_ms is the attempt's age, or null if the retry must not wait. In that case retry_after
+-- tells the client to come back after half of the attempt's age, but within a minute, and no later
+-- than the moment at which a retry may take the key over.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_pace_retry(
   began timestamptz, wait_timeout interval, takeover_seconds integer,
   OUT running_ms bigint, OUT retry_after integer)
@@ -4644,8 +4760,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
 'Internal: says whether a retry may wait for a running attempt, and when its client should come '
 'back.';
 
--- The caller has locked the row of the attempt. has_mark is null if that row is gone. kind says
--- what a request in one transaction would do with the response:
+-- Decides what becomes of the key when an attempt ends. The caller has locked the row of the
+-- attempt. has_mark is null if that row is gone. kind says what a request in one transaction would
+-- do with the response:
 --
 --   success       store it
 --   page          store it if it has an effect; a redirect counts as a page
@@ -4670,12 +4787,13 @@ DECLARE
   status integer := response ->> 'status';
   is_temporary boolean := status IN (401, 428, 429)
     OR status >= 400 AND response @> '{"temporary": true}';
-  -- The handler may have hidden a temporary error behind any status, as GraphQL does.
+  -- We check the SQLSTATEs whatever the status is, because a handler can report a temporary error
+  -- of the database even with a 200, as GraphQL does.
   had_temporary_error boolean := response @? '$.sqlstates[*] ? (
     @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
   of_key text := 'principal_id = $1 AND key = $2';
   is_marked boolean := has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps';
-  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- a mark has failed
+  was_refused boolean := response @> '{"sqlstates": ["IK008"]}'; -- idempotency_mark has failed
   has_lost_mark boolean :=
     response @> '{"marked": true}' AND has_mark IS NOT TRUE AND NOT is_temporary;
   is_stored boolean;
@@ -4693,7 +4811,8 @@ BEGIN
     INTO is_stored, is_settled
     USING principal, id, (claim ->> 'created_at')::timestamptz;
     IF is_settled THEN
-      -- An operator took the attempt for dead, so its client has to get that response.
+      -- An operator took this attempt for dead, and has stored a response with idempotency_resolve.
+      -- The client must get the operator's response, so we make it retry.
       RETURN CASE WHEN status < 500 THEN 'replaced' ELSE 'watch' END;
     ELSIF is_stored THEN
       RETURN 'stored_before';
@@ -4714,7 +4833,8 @@ BEGIN
       END;
     END IF;
   ELSIF has_mark IS NULL THEN
-    -- If the handler has deleted its user, the key was deleted too, and no retry has taken over.
+    -- The attempt's row is gone. Usually a retry has taken the key over. But the handler may also
+    -- have deleted its own principal, and the key with it, and then its response is still valid.
     IF is_stored IS NULL AND NOT was_refused THEN
       EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
         (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
@@ -4743,16 +4863,21 @@ BEGIN
   IF verdict = 'store' THEN
     RETURN verdict;
   ELSIF verdict <> 'free' THEN
-    IF is_marked THEN -- a statement of its own, since Citus refuses these casts within an UPDATE
+    IF is_marked THEN
+      -- The SELECT is separate, because Citus refuses casts to timestamptz in an UPDATE.
       EXECUTE format('SELECT response_body FROM %s WHERE %s', keys, of_key)
       INTO times
       USING principal, id;
       expiry := times ->> 'keep_until';
-      IF status < 500 THEN -- the outcome is known, so the key does not wait for an operator
+      IF status < 500 THEN
+        -- The outcome is known, so no operator needs the row until keep_until. It expires with its
+        -- ttl instead, but not within the next 24 hours.
         expiry := least(expiry, greatest((times ->> 'expires_at')::timestamptz,
           clock_timestamp() + interval '24 hours'));
       END IF;
-    ELSE -- the key is free, but its row stays for a late write of the handler
+    ELSE
+      -- Without a mark, a retry may take the key over. The row stays for takeover_after, so that a
+      -- late write of the handler can still mark it.
       expiry := clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer);
     END IF;
     EXECUTE format($query$
@@ -4781,19 +4906,22 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
 
--- Every role may call these functions, because they need the caller's own privileges on the table.
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_meet_attempt,
   @extschema@.idempotency_pace_retry,
   @extschema@.idempotency_end_attempt
 TO PUBLIC;
--- A crash can lose an asynchronous commit, and a failover can lose any commit that the standby had
--- not received. If a library has seen the mark of its attempt commit, and the key has no mark, the
--- handler's write is gone too. sql/own_commits.sql describes the row of an attempt.
+-- Handles an attempt whose mark was lost. A crash can lose an asynchronous commit, and a failover
+-- can lose any commit that the standby had not received. If a library has seen the mark of its
+-- attempt commit, and the key has no mark, the handler's write is gone too. sql/own_commits.sql
+-- describes the row of an attempt.
 
--- Such an attempt must not succeed. If the lost commit was all that its handler did, nothing is
--- left of it, and the retry can run. Otherwise a later write or a call to another service may have
--- stayed, so the key becomes an unknown outcome, as after a 500.
+-- Decides what becomes of the key of an attempt whose committed mark is gone. The attempt must not
+-- succeed, because its write is gone too. If the lost commit was all that the handler did, the
+-- retry can run. Otherwise a later write or a call to another service may have survived, so the key
+-- becomes an unknown outcome, as after a 500.
 --
 -- Returns one of these:
 --
@@ -4825,7 +4953,9 @@ BEGIN
   EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)', home)
   INTO has_no_principal
   USING keys, principal;
-  -- A failover can lose a new principal too, but then it has also lost the claim.
+  -- The principal is missing because the handler has deleted it, or because a failover has lost it.
+  -- A failover would also have lost the claim. So if the claim's transaction is still committed,
+  -- the handler has deleted the principal.
   IF has_no_principal AND NOT is_single_commit
     AND claimed_by < pg_snapshot_xmax(pg_current_snapshot())
   THEN
@@ -4839,7 +4969,7 @@ BEGIN
       'but its key was deleted, or a crash or a failover has lost that commit.', id, principal),
     HINT = 'To lose no commit, leave synchronous_commit on, and use a synchronous standby.';
   IF has_no_principal THEN
-    RETURN 'unknown'; -- the table cannot hold the key
+    RETURN 'unknown'; -- the foreign key allows no row for a missing principal, so store nothing
   ELSIF is_single_commit THEN
     RETURN 'free';
   END IF;
@@ -4854,9 +4984,12 @@ BEGIN
     secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
   body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
 
-  -- The row gets a new attempt id, so a repeated close cannot take its mark for the lost one. A row
-  -- without a mark can also be that of a retry, which then fails before it writes. The claim of a
-  -- session before version 1.7 has no action and no fingerprint.
+  -- Store the key as an unknown outcome. The row gets a new attempt id, so that a repeated
+  -- idempotency_close of this attempt does not mistake the row's mark for the lost mark.
+  --
+  -- We also overwrite an unmarked row, even if a retry has claimed it meanwhile. That retry then
+  -- fails at its mark, before its write commits. A claim that a session before version 1.7 has made
+  -- has no action and no fingerprint, so we use placeholders.
   EXECUTE format($query$
     INSERT INTO %s AS k (principal_id, key, action, request_sha256, response_status, response_body,
       resource_id, created_at, expires_at)
@@ -4878,15 +5011,16 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_end_lost_attempt IS
 'Internal: decides what becomes of the key of an attempt whose committed mark is gone.';
 
--- Every role may call this function, because it needs the caller's own privileges on the table.
+-- It is safe to let every role call this function, because it runs with the caller's privileges, so
+-- the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_end_lost_attempt TO PUBLIC;
 -- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
--- idempotency_mark asks this in both installations, because such a transaction counts as a read.
+-- idempotency_mark asks in both installations, because such a transaction counts as a read.
 --
 -- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, even
 -- if a trigger, a rule or a foreign key has made the write. So the locks name each table that was
--- written. They can name more tables, as after an UPDATE of no rows, and then the transaction
--- marks.
+-- written. They can name more tables, as after an UPDATE of no rows, which at worst causes a
+-- needless mark.
 
 -- path is the caller's search path, so that a table's name means what it means to the application.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_wrote_only(
@@ -4918,7 +5052,8 @@ BEGIN
       LIMIT 1)
     FROM string_to_table(tables, ',') AS entry, CAST(parse_ident(entry) AS name[]) AS parts);
 
-  -- An index, a TOAST table, a sequence or a view is locked along with the table that gets the row.
+  -- Locks on indexes, TOAST tables, sequences and views are ignored, because a write that stores a
+  -- row also locks the table itself.
   SELECT bool_and(
     l.mode = 'RowExclusiveLock'
     AND listed && (l.relation || ARRAY(SELECT pg_partition_ancestors(l.relation)::oid)))
@@ -4932,8 +5067,9 @@ BEGIN
     RETURN false;
   END IF;
 
-  -- A change of a catalog, as by GRANT, keeps no lock, so we read the statistics counters. They can
-  -- include the session's transactions of the last seconds, which at worst causes a needless mark.
+  -- A change of a system catalog, as by GRANT, keeps no lock, so we read the statistics counters.
+  -- The counters can include the session's transactions of the last seconds, which at worst causes
+  -- a needless mark.
   RETURN current_setting('track_counts')::boolean AND NOT EXISTS (
     SELECT FROM pg_class
     WHERE oid < first_user_object AND relkind = 'r'
@@ -4948,8 +5084,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
 
 -- Every role may call the function, because it reveals only the caller's own transaction.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_wrote_only TO PUBLIC;
--- Stores and replays the cookies that a route names in replay_cookies. They are kept in the member
--- "cookies" of the stored response, apart from its headers, so only a library that asks gets them.
+-- Stores and replays the cookies that a route names in replay_cookies. The cookies are kept in the
+-- member "cookies" of the stored response, and not among its headers, so only a library that passes
+-- replay_cookies gets them.
 --
 -- Both installations call these functions, with the privileges of their own caller.
 
@@ -4972,7 +5109,9 @@ BEGIN
   EXECUTE format('SELECT response_status, response_body FROM %s WHERE %s', keys, of_key)
   INTO status, body
   USING principal, id;
-  IF status > 0 THEN -- plain JSON has no place for cookies, so store the whole response instead
+  IF status > 0 THEN
+    -- A positive status means that response_body is only the JSON body, which has no place for
+    -- cookies. So convert the row to the form with a negative status, which has headers and body.
     body := jsonb_strip_nulls(jsonb_build_object('headers', headers, 'body', body::text));
   END IF;
   EXECUTE format('UPDATE %s SET response_status = $3, response_body = $4 WHERE %s', keys, of_key)
@@ -5003,16 +5142,17 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_store_cookies,
   @extschema@.idempotency_with_cookies
 TO PUBLIC;
--- Checks deferred constraints where a handler would have committed. Releasing a savepoint does not
--- check them, and SET CONSTRAINTS ALL cannot be taken back, so we name the constraints of the
--- tables that were written. Both installations have these functions.
+-- Checks deferred constraints at the point where a handler would have committed. Releasing a
+-- savepoint does not check them, and SET CONSTRAINTS ALL cannot be taken back, so we check the
+-- constraints of the written tables by name. Both installations have these functions.
 --
 -- In the extension, idempotency_check_deferred calls idempotency_check_by_name only if some
 -- deferrable constraint is not INITIALLY DEFERRED, and is otherwise nearly free. A database without
 -- any deferrable constraint gets no check at all.
 
--- This procedure has no SET clause, because the triggers need the handler's settings. It calls
--- nothing of ours, because a role without privileges on our schema runs its text in a DO block.
+-- This procedure has no SET clause, because the application's triggers need the handler's settings.
+-- It calls no other function of pg_idempotency, because a role without privileges on our schema
+-- runs the procedure's source in a DO block (see idempotency_check_statement).
 CREATE OR REPLACE PROCEDURE @extschema@.idempotency_check_by_name(every boolean)
 LANGUAGE plpgsql
 AS $$
@@ -5031,9 +5171,9 @@ BEGIN
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     has_counters := current_setting('track_counts')::boolean;
 
-    -- Both pg_trigger and pg_locks can find the written tables, so we read the cheaper one.
-    -- pg_trigger grows with the schema. pg_locks grows with the other transactions, and makes them
-    -- wait.
+    -- The written tables can be found through pg_trigger or through pg_locks, so we read whichever
+    -- is cheaper. pg_trigger grows with the schema. pg_locks grows with the number of other
+    -- transactions, and reading it makes them wait.
     IF every THEN
       tables := ARRAY(SELECT DISTINCT tgrelid FROM pg_trigger WHERE tgdeferrable);
     ELSIF has_counters AND pg_relation_size('pg_trigger')
@@ -5108,8 +5248,9 @@ BEGIN
     IF names.alike IS NOT NULL THEN
       EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.alike);
     END IF;
-    -- If constraints of one name have different modes, no command can restore those modes, but a
-    -- rollback can. Their checks are then due again, at the latest at the real commit.
+    -- Several constraints can share a name while only some of them are deferred. SET CONSTRAINTS
+    -- cannot restore such a mix, so we check them in a subtransaction and roll it back. PostgreSQL
+    -- then checks these constraints again, at the latest at the real commit.
     IF names.unlike IS NOT NULL THEN
       BEGIN
         EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', names.unlike);
@@ -5118,7 +5259,8 @@ BEGIN
         NULL;
       END;
     END IF;
-    EXIT WHEN names.may_write IS NOT TRUE; -- a trigger of the application can make more checks due
+    -- A constraint trigger of the application can write to more tables, so look again after one.
+    EXIT WHEN names.may_write IS NOT TRUE;
   END LOOP;
 
   IF defer_again IS NOT NULL THEN
@@ -5139,7 +5281,8 @@ LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -5153,8 +5296,8 @@ BEGIN
   THEN
     RETURN command;
   END IF;
-  -- The handler can switch to a role that may not call the procedure. Every role may read the
-  -- procedure's source, so such a role runs that source in a DO block.
+  -- The handler can switch to a role that may not call idempotency_check_by_name. Every role may
+  -- read the source of that procedure, so such a role runs the source in a DO block.
   RETURN 'DO ' || quote_literal(format($block$
     BEGIN
       IF pg_catalog.has_schema_privilege(%1$L::pg_catalog.oid, 'USAGE')
@@ -5201,7 +5344,8 @@ DECLARE
   given uuid[];
   stored uuid[];
 BEGIN
-  -- A service may use another key_format than this session, so use text, which accepts every key.
+  -- A service may use another key_format than this session, so we read the keys in the format text,
+  -- which accepts every key.
   EXECUTE format('SELECT %s.idempotency_setting(''key_format'')', home) INTO key_format;
   PERFORM set_config('idempotency.key_format', 'text', true);
   EXECUTE format('SELECT ARRAY(SELECT %s.idempotency_key_of_header(unnest($1)))', home)
@@ -5231,12 +5375,14 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 'Internal: the keys under which these headers of a guest can be stored.';
 
--- A running request keeps the rows that stop a concurrent retry from repeating its work:
+-- Deletes keys, but skips the rows of a request that may still be running, because those rows stop
+-- a concurrent retry from repeating the work. Two kinds of rows are skipped:
 --
---   a row in progress   until its attempt has ended, or has been silent for a day. It has no
---                       response.
---   its steps           until none has begun for takeover_after. Only time tells a request between
---                       two steps (status 102) from one that was given up.
+--   a row in progress   stays until its attempt has ended, or is a day older than takeover_after.
+--                       Such a row holds no response.
+--   the rows of steps   stay until their unfinished request (status 102) has begun no step for
+--                       takeover_after. A request between two steps looks the same as one that was
+--                       given up, so we can only go by the time.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase_keys(
   home regnamespace, principal uuid, requests uuid[], OUT erased bigint, OUT kept bigint)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -5270,9 +5416,10 @@ BEGIN
   part_requests := requests;
   part_keys := requests;
 
-  -- Finds the steps of each request. A step's key is a hash of the step's name, with UUID version
-  -- 8, and that name follows one of the spaces in the action. All guests share one principal, so
-  -- there can be many actions to try.
+  -- Finds the steps of each request. A step's key is a version 8 UUID, hashed from the request's
+  -- key and the step's name. A step's action is the request's action, a space and that name. Both
+  -- parts can contain spaces, so we try the text after each space as a name. All guests share one
+  -- principal, so there can be many actions, and we take them in batches.
   FOR actions IN EXECUTE format($query$
     SELECT array_agg(action)
     FROM (
@@ -5344,7 +5491,8 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The extension's schema can be renamed, so ask the catalog before using the name in this text.
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
   home regnamespace := coalesce(
     (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
     to_regnamespace('@extschema@'));
@@ -5380,9 +5528,10 @@ BEGIN
       DETAIL = format('The role %I may not delete from idempotency_keys.', CURRENT_USER),
       HINT = 'Call the function as a member of idempotency_app.';
   ELSIF has_policies AND NOT (
-    -- The table's owner could switch the policies off, so we let it pose as each principal. It then
-    -- sees all keys of that principal if one policy asks only for app.principal, and no other
-    -- policy hides rows.
+    -- Under row-level security, we go on only for the table's owner, who could switch the policies
+    -- off anyway. The function sets app.principal to each principal in turn. That shows all keys of
+    -- the principal if no policy is restrictive, and at least one policy allows every row or tests
+    -- only app.principal.
     SELECT coalesce(
       bool_and(polpermissive AND pg_has_role(relowner, 'USAGE'))
         AND bool_or(polcmd = '*' AND (condition = 'true'
@@ -5452,12 +5601,13 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- The caller may not be able to read principals, so a trial INSERT asks the foreign key instead.
+  -- The caller may not be allowed to read principals. So we insert a key on trial, and see whether
+  -- the foreign key refuses it.
   EXECUTE format($query$
     INSERT INTO %s (principal_id, key, action, request_sha256, expires_at)
     VALUES ($1, $2, '', '', '-infinity')$query$, keys)
   USING principal, gen_random_uuid();
-  RAISE SQLSTATE 'IK000'; -- rolls the trial back
+  RAISE SQLSTATE 'IK000'; -- rolls the INSERT back
 EXCEPTION
   WHEN foreign_key_violation THEN RETURN true;
   WHEN OTHERS THEN RETURN false;
@@ -5467,13 +5617,16 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
 'Internal: whether the table of keys would refuse a key of this principal.';
 
--- claim is null if the caller is a function without a claim, such as idempotency_complete.
+-- Raises an error if a retry could run the handler again after the handler has deleted its own
+-- principal. claim is the value that idempotency_open has returned, or null if the caller does not
+-- get that value, as with idempotency_complete.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_no_retry(
   home regnamespace, principal uuid, claim jsonb)
 RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
-SET client_min_messages = error -- the trial warns if it cannot add the principal
+-- idempotency_add_principal is called only on trial here, so hide its warning if it fails.
+SET client_min_messages = error
 AS $$
 DECLARE
   message constant text := 'the request has deleted its own principal';
@@ -5494,7 +5647,7 @@ BEGIN
       'SELECT %1$s.idempotency_adds_as_owner() OR %1$s.idempotency_add_principal($1)', home)
     INTO retry_can_add
     USING principal;
-    RAISE SQLSTATE 'IK000'; -- rolls the trial back
+    RAISE SQLSTATE 'IK000'; -- rolls back the principal that was added on trial
   EXCEPTION WHEN SQLSTATE 'IK000' THEN
     NULL;
   END;
@@ -5517,9 +5670,13 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_principal_is_deleted,
   @extschema@.idempotency_require_no_retry
 TO PUBLIC;
--- The comments of the public routines that each installation implements in its own way. All other
--- routines have their comment below their definition. docs/sql.md is generated from the comments.
--- idempotency_key_of_header is not here, because it has a second argument only in PL/pgSQL.
+-- The COMMENT ON statements of the public routines that each installation implements in its own
+-- way. All other routines have their comment below their definition. docs/sql.md is generated from
+-- the comments.
+--
+-- Both installations run this file, so a routine needs the same signature in both to be listed
+-- here. idempotency_key_of_header is missing because only its PL/pgSQL version has a second
+-- argument.
 
 COMMENT ON FUNCTION @extschema@.idempotency_begin(
   uuid, uuid, text, bytea, interval, timestamptz) IS
@@ -5649,10 +5806,12 @@ COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
 'last row has no action, and says how many it has read. Its caller needs no privilege on the '
 'table. Example: SELECT action, reason FROM idempotency_stored_secrets();';
 $portable$;
--- The objects of the SQL-only installations 1.0 and 1.2, which had no list of their own. This file
--- never grows. Each name lacks its prefix idempotency_.
+-- Lists the objects of the SQL-only installations 1.0 and 1.2. Later versions list their own
+-- objects in the function idempotency_objects, so this file never grows. Each name below lacks its
+-- prefix idempotency_.
 --
---   released   a line for each object of the version that is installed
+-- The result goes into the setting idempotency_migrate.released, with a line for each object of the
+-- version that is installed.
 DO $$
 DECLARE
   of_both text[] := ARRAY[
@@ -5707,10 +5866,12 @@ BEGIN
 END
 $$;
 -- Finds the functions, types, views and triggers that are ours, with their owners and privileges.
--- An application may have others whose names begin with idempotency_ too.
+-- The name is not enough, because an application's objects may begin with idempotency_ too. The
+-- results go into these settings, whose names begin with idempotency_migrate:
 --
---   catalog   a query for all such objects in the schema $1; xmin changes with their definition
---   before    the rows of that query as JSON, each with is_ours
+--   catalog   a query for all objects in the schema $1 that begin with idempotency_, ours or not.
+--             The xmin of an object changes when it is redefined.
+--   before    the rows of that query before we change anything, as JSON, each with is_ours
 --   lost      whether an object of the SQL-only installation is missing
 SET LOCAL idempotency_migrate.catalog = $$
   SELECT oid, xmin::text, kind, name, object, replace(object, $1 || '.', '') AS signature,
@@ -5774,8 +5935,8 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
 BEGIN
-  -- A name with such characters would end a string in our functions. PostgreSQL has the same rule
-  -- for the schemas of extensions.
+  -- A quote, a dollar sign or a backslash in the schema's name could end a string in our functions.
+  -- PostgreSQL has the same rule for the schemas of extensions.
   IF (parse_ident(home))[1] ~ E'["$''\\\\]' THEN
     RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
       HINT = 'Choose a name without quotes, dollar signs and backslashes.';
@@ -5786,20 +5947,22 @@ BEGIN
   END IF;
 END
 $$;
--- Decides whether the functions have to be replaced.
+-- Decides whether the functions have to be replaced. There are two kinds of installation:
+-- extension, and portable (SQL-only). This file uses these settings, whose names begin with
+-- idempotency_migrate:
 --
---   wanted    the kind of a new installation, or "any" for the extension if the caller can have it;
---             afterwards, the kind that this database will have
---   switch    whether an installation of the other kind changes to the wanted kind
---   version   the version of the functions that this SQL brings
---   replace   the result: whether to replace the functions
+--   wanted    input: the kind to install, or "any" for the extension if the caller can create it
+--             output: the kind that this database will have
+--   switch    input: whether an existing installation of the other kind changes to the wanted kind
+--   version   input: the version of the functions that this SQL brings
+--   replace   output: whether to replace the functions
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
   our_version text := current_setting('idempotency_migrate.version');
-  -- The version is null before 1.4, and such an installation is older in any case.
+  -- installed_version is null before 1.4, and such an installation is older in any case.
   installed_version text := (
     SELECT conname
     FROM pg_constraint
@@ -5810,7 +5973,7 @@ BEGIN
     wanted := installed;
   ELSIF wanted = 'any' THEN
     wanted := 'portable';
-    -- Only a trial tells whether a managed server lets this role create the extension.
+    -- The only way to learn whether a managed server lets this role create the extension is to try.
     IF EXISTS (
       SELECT FROM pg_available_extensions
       WHERE name = 'pg_idempotency'
@@ -5820,7 +5983,7 @@ BEGIN
       BEGIN
         EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
         wanted := 'extension';
-        RAISE SQLSTATE 'IK000'; -- rolls the trial back
+        RAISE SQLSTATE 'IK000'; -- rolls CREATE EXTENSION back
       EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
         NULL;
       END;
@@ -5849,7 +6012,9 @@ BEGIN
     is_current := to_regprocedure(home || '.idempotency_begin_request'
       '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
     IF NOT is_current THEN
-      SET LOCAL idempotency_migrate.before = '[]'; -- the old privileges had another meaning
+      -- Forget the old functions, so that keep_privileges.sql does not copy their privileges, which
+      -- had another meaning in those builds.
+      SET LOCAL idempotency_migrate.before = '[]';
     END IF;
   ELSIF string_to_array(installed_version, '.')::integer[]
     > string_to_array(our_version, '.')::integer[]
@@ -5862,7 +6027,9 @@ BEGIN
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
-      -- The cleanup has to belong to the owner of the table, if the caller can change that.
+      -- We also replace the functions if the cleanup's function has another owner than the table of
+      -- keys, and the caller has the privileges of both owners, so that the update can correct the
+      -- owner.
       AND NOT EXISTS (
         SELECT FROM pg_proc AS p, pg_class AS c
         WHERE p.oid = to_regprocedure(home || '.idempotency_delete_expired(integer)')
@@ -5876,8 +6043,9 @@ BEGIN
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;
--- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. After
--- a switch between the installations, requests that have begun with the old functions run again.
+-- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. If we
+-- switch between the extension and the SQL-only installation, a request that has begun with the old
+-- functions fails, and has to run again.
 --
 -- While a statement waits for this lock, all new requests queue up behind it, and during a dump
 -- that could last for hours. So each try is short, and the next try comes when the transactions
@@ -5918,8 +6086,8 @@ BEGIN
       JOIN pg_database AS d ON d.oid = database
       WHERE datname = current_database() AND relation = keys
       AND pid IS DISTINCT FROM pg_backend_pid());
-    -- We stop waiting for a holder that waits for a lock, because it may be waiting for us.
-    -- PostgreSQL finds such a deadlock only while we try to lock the table.
+    -- We stop waiting for a transaction that itself waits for a lock, because it may be waiting for
+    -- us. PostgreSQL finds such a deadlock only while we try to lock the table.
     WHILE clock_timestamp() < deadline AND EXISTS (
       SELECT FROM pg_locks
       WHERE virtualtransaction = ANY (holders)
@@ -5928,7 +6096,7 @@ BEGIN
     LOOP
       PERFORM pg_sleep(0.1);
     END LOOP;
-    -- Each try is longer, because slow requests that overlap leave no gap for a short try.
+    -- Each try waits longer, because slow requests that overlap never let a short try succeed.
     patience := least(2 * patience, '1 minute');
   END LOOP;
 END
@@ -5941,7 +6109,8 @@ DECLARE
   installed text := current_setting('idempotency_migrate.installed');
   is_update boolean := installed = 'portable'
     AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
-  -- Programs use these objects, so they are replaced in place. The names omit idempotency_.
+  -- Programs use these objects, so an update replaces them in place, and does not drop them. Each
+  -- name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
     complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
     has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release, resolve,
@@ -5967,20 +6136,23 @@ BEGIN
         oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
       WHERE is_ours
       AND (substr(name, length('idempotency_') + 1) <> ALL (released)
-        OR signature = 'idempotency_key_of_header(text)' -- an inner function of 1.0
-        OR NOT pg_has_role(owner, 'USAGE')) -- the schema's owner may drop it, but not replace it
+        -- In 1.0, this signature was an internal function. Today's public one has two arguments.
+        OR signature = 'idempotency_key_of_header(text)'
+        -- The caller cannot replace the object of another role, but the schema's owner can drop it.
+        OR NOT pg_has_role(owner, 'USAGE'))
       ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind), oid DESC
     LOOP
       BEGIN
         EXECUTE statement;
       EXCEPTION WHEN dependent_objects_still_exist THEN
-        NULL; -- something depends on this object, so it is replaced in place too
+        NULL; -- the object stays, and create_portable.sql replaces it in place
       END;
     END LOOP;
     RETURN;
   END IF;
 
-  -- One statement can drop objects that depend on each other, except for triggers.
+  -- We drop all objects of one kind in a single DROP, so that dependencies among them do not
+  -- matter. DROP TRIGGER takes only one name, so each trigger gets its own statement.
   FOR statement IN
     SELECT format('DROP %s %s', kind, string_agg(object, ', '))
     FROM json_to_recordset(before) AS before (kind text, object text, is_ours boolean)
@@ -6001,9 +6173,8 @@ EXCEPTION WHEN dependent_objects_still_exist THEN
       'After a switch, create them again before your services start.';
 END
 $$;
--- Creates or updates the extension.
---
---   changes   a line for each change, for the operator
+-- Creates or updates the extension. After an update, it writes a line for the operator into the
+-- setting idempotency_migrate.changes.
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -6045,10 +6216,10 @@ BEGIN
 END
 $$;
 -- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
--- the table.
+-- the table idempotency_keys. It reads these settings, whose names begin with idempotency_migrate:
 --
 --   portable        the SQL of that installation
---   portable_hash   tells one version of that SQL from another
+--   portable_hash   a hash of that SQL, which tells one build from another
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -6075,7 +6246,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- Every role may read idempotency_settings, so it must not be a table of the application.
+  -- Refuse a table idempotency_settings that has other columns than ours. It belongs to the
+  -- application, and the installation would let every role read it.
   IF settings IS NOT NULL AND '{name, value}' <> ARRAY(
     SELECT attname FROM pg_attribute WHERE attrelid = settings AND attnum BETWEEN 1 AND 2
     ORDER BY attnum)
@@ -6124,8 +6296,8 @@ BEGIN
     home, 'Internal: lists the objects of the SQL-only installation, which an update replaces.');
   EXECUTE format('GRANT EXECUTE ON FUNCTION %s.idempotency_objects() TO PUBLIC', home);
 
-  -- The cleanup runs with the privileges of its owner, so our objects have to belong to the table's
-  -- owner, even if somebody else runs this update.
+  -- The cleanup runs with the privileges of its function's owner. So our objects have to belong to
+  -- the owner of idempotency_keys, even if somebody else runs this update.
   SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
   BEGIN
     FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP
@@ -6139,8 +6311,9 @@ BEGIN
   END;
 END
 $$;
--- Restores the privileges after the functions were replaced, so each role can use what it could use
--- before, and no more. If PUBLIC loses a function, idempotency_app and idempotency_worker keep it.
+-- Restores the privileges after the functions were replaced, so that each role can use what it
+-- could use before, and no more. If we revoke a function from PUBLIC, we grant it to
+-- idempotency_app and idempotency_worker, so that those roles keep it.
 DO $$
 DECLARE
   ours regrole[] := array_remove(
@@ -6256,9 +6429,10 @@ BEGIN
     replaced, nullif(current_setting('idempotency_migrate.changes', true), ''), added), true);
 END
 $$;
--- When Citus distributes a table, it leaves a copy of the rows on the coordinator, which neither
--- the cleanup nor an erasure reaches. Each update looks for that copy, because goose and earlier
--- versions of migrate have left it.
+-- Deletes the copy of the keys that Citus leaves on the coordinator when it distributes the table,
+-- because neither the cleanup nor idempotency_erase reaches that copy. This file runs in every
+-- update, because the migration tool goose and earlier versions of migrations/migrate left the
+-- copy.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
@@ -6287,14 +6461,17 @@ DECLARE
   home text := current_setting('idempotency_migrate.home');
   keys regclass := home || '.idempotency_keys';
   principal uuid := gen_random_uuid();
-  -- A UUIDv7 of this moment, for which a partitioned table needs a partition.
+  -- The key is a UUIDv7 of this moment, like a real key. So the check fails if the table is
+  -- partitioned and has no partition for today's keys.
   key uuid := lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0')
     || '70008000000000000000';
-  -- The application's policies and triggers may expect a real request, so they rule out the trial.
+  -- We skip the test request if the application has policies or triggers on the table of keys,
+  -- because they may expect a real request.
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
-  -- If the table has another owner, its defaults and checks must not run with our privileges.
+  -- An INSERT runs the table's defaults and CHECK constraints with the caller's privileges. So we
+  -- also skip the test request unless the table's owner has those privileges anyway.
   is_trusted boolean := (
     SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN
@@ -6311,11 +6488,11 @@ BEGIN
     EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
     RAISE transaction_rollback;
   EXCEPTION
-    -- Our principal does not exist. But PostgreSQL checks the foreign key last, so the table has
-    -- accepted the row by then.
+    -- Both errors mean success. The test's random principal does not exist, but PostgreSQL checks
+    -- the foreign key last, so the table had accepted the key by then. The rollback is our own.
     WHEN foreign_key_violation OR transaction_rollback THEN
       NULL;
-    -- The owner of the table need not be allowed to call the extension.
+    -- The table's owner may lack EXECUTE on the extension's functions, which is not a fault.
     WHEN insufficient_privilege THEN
       NULL;
   END;
