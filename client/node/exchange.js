@@ -352,7 +352,7 @@ class Exchange {
   #warnIfUnprotected(status) {
     const request = this.#request;
     // A later wrapper has begun an exchange of its own, as behind the authentication of a route.
-    const later = (request.asked?.[0] ?? request).idempotency;
+    const later = (request.idempotencyOriginal?.[0] ?? request).idempotency;
     if (later && later !== this.#context.idempotency) return;
     const hasLateForm =
       !this.isKeyed && this.#formKeys.length === 0 && keysInForm(request).length > 0;

@@ -200,7 +200,7 @@ function hideHangUp(response, onHangUp = () => {}) {
  */
 function hideAbort(request, hasOwnCommits) {
   /** @type {any} */
-  const owner = request.asked?.[0] ?? request;
+  const owner = request.idempotencyOriginal?.[0] ?? request;
   // In Express and Fastify, leave a signal alone that the application itself has put on the
   // request.
   if (!request.isWeb && Object.hasOwn(owner, 'signal')) return undefined;

@@ -44,7 +44,7 @@ function standInFor(ctx) {
     file,
     files,
     raw: ctx.req,
-    asked: [ctx],
+    idempotencyOriginal: [ctx],
     // This is a getter because a body parser may run after us, and Exchange then warns of that.
     get body() {
       return ctx.request.body;

@@ -2,7 +2,7 @@
 // Counts the segments of the path prefix below which an application is mounted. The application's
 // own code does not know that prefix, so patterns in the option routes also match the path without
 // it. In Koa and Hono, the prefix is known only for a request that has reached our middleware,
-// which builds the stand-in with the member "asked".
+// which builds the stand-in with the member idempotencyOriginal.
 const { segmentsOf } = require('../exchange/route.js');
 
 /** @typedef {import('../exchange.js').Shared} Shared */
@@ -27,8 +27,8 @@ const depthInExpress = ({ app }) => (typeof app?.path === 'function' ? depthOf(a
  * from ctx.originalUrl.
  * @param {any} request
  */
-function depthInKoa({ asked }) {
-  const { mountPath, originalUrl, path } = asked?.[0] ?? {};
+function depthInKoa({ idempotencyOriginal: original }) {
+  const { mountPath, originalUrl, path } = original?.[0] ?? {};
   return mountPath ? segmentsOf(originalUrl).length - segmentsOf(path).length : 0;
 }
 
@@ -37,8 +37,8 @@ function depthInKoa({ asked }) {
  * basePath is the prefix of the application that uses the middleware.
  * @param {any} request
  */
-function depthInHono({ asked }) {
-  const req = asked?.[1].req;
+function depthInHono({ idempotencyOriginal: original }) {
+  const req = original?.[1].req;
   return depthOf(req?.matchedRoutes?.[req.routeIndex]?.basePath);
 }
 

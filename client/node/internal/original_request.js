@@ -1,7 +1,7 @@
 'use strict';
 // Passes the original request to option functions such as principal(). The Koa adapter and keyed()
 // give Exchange a stand-in that looks like a request of Express. The stand-in keeps the arguments
-// that the option functions expect in its member "asked".
+// that the option functions expect in its member idempotencyOriginal.
 
 /** @typedef {import('../exchange.js').Shared} Shared */
 
@@ -24,7 +24,8 @@ function withOriginalRequest(shared) {
   const options = { ...shared.options };
   for (const name of CALLBACKS) {
     /** @type {import('../steps.js').AnyHandler} */
-    const ask = ({ asked }) => Reflect.apply(shared.options[name], shared.options, asked);
+    const ask = ({ idempotencyOriginal: original }) =>
+      Reflect.apply(shared.options[name], shared.options, original);
     options[name] = ask;
   }
   return { ...shared, options };

@@ -8,7 +8,7 @@ import Fastify from 'fastify';
 import { Hono } from 'hono';
 import Koa from 'koa';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
-import { newPath, pool, post, postTwice, protection } from './gaps.mjs';
+import { newPath, pool, post, postTwice, protection } from './log_support.mjs';
 import { effects, insert, principal } from './support.mjs';
 
 const signedIn = (options) => protection({ principal: () => principal, atomic: true, ...options });

@@ -6,7 +6,7 @@ import Fastify from 'fastify';
 import { Hono } from 'hono';
 import Koa from 'koa';
 import { fetchFrom, listen } from './entries.mjs';
-import { logged, newPath, post, protection } from './gaps.mjs';
+import { logged, newPath, post, protection } from './log_support.mjs';
 import { principal } from './support.mjs';
 
 /** Middleware sets the cookie csrf for each request, and the handler sets the given cookies. */

@@ -5,7 +5,7 @@ import { beforeEach, test } from 'node:test';
 import express from 'express';
 import { install, protect } from 'pg-idempotency';
 import { entries, listen, serveIn } from './entries.mjs';
-import { post } from './gaps.mjs';
+import { post } from './log_support.mjs';
 import { newPool, service } from './own_commits.mjs';
 import { newKey, principal, serve, sqlRow } from './support.mjs';
 

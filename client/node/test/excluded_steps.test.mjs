@@ -7,7 +7,7 @@ import Fastify from 'fastify';
 import { Hono } from 'hono';
 import { protect } from 'pg-idempotency';
 import { fetchFrom, listen } from './entries.mjs';
-import { post, postTwice } from './gaps.mjs';
+import { post, postTwice } from './log_support.mjs';
 import { newPool } from './own_commits.mjs';
 import { effects, insert } from './support.mjs';
 

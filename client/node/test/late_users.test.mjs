@@ -5,7 +5,7 @@ import express from 'express';
 import { Hono } from 'hono';
 import Koa from 'koa';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
-import { logged, newPath, pool, post, postTwice, protection } from './gaps.mjs';
+import { logged, newPath, pool, post, postTwice, protection } from './log_support.mjs';
 import { example } from './manual.mjs';
 import { insert, principal } from './support.mjs';
 

@@ -2,7 +2,7 @@
 // again only if that commit was all that the handler did.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { logged } from './gaps.mjs';
+import { logged } from './log_support.mjs';
 import { newPool, service, signal } from './own_commits.mjs';
 import { newPath, sqlRow } from './support.mjs';
 

@@ -10,7 +10,7 @@ import Koa from 'koa';
 import { koaBody } from 'koa-body';
 import multer from 'multer';
 import { fetchFrom, listen } from './entries.mjs';
-import { logged, newPath, pool, post, protection } from './gaps.mjs';
+import { logged, newPath, pool, post, protection } from './log_support.mjs';
 import { insert, newKey, principal } from './support.mjs';
 
 const made = protection({ principal: () => principal });

@@ -8,7 +8,7 @@ import { Hono } from 'hono';
 import Koa from 'koa';
 import mount from 'koa-mount';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
-import { logged, nameIn, newPath, post, protection } from './gaps.mjs';
+import { logged, nameIn, newPath, post, protection } from './log_support.mjs';
 import { principal } from './support.mjs';
 
 const ok = (req, res) => res.end();

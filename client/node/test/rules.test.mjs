@@ -112,3 +112,13 @@ test('a wrong rule throws at once, and from a function before the handler', asyn
     assert.match(errors[0].message, message);
   }
 });
+
+test('the function for the rules gets the request, whatever members the application has set', async () => {
+  const paths = [];
+  const routes = (req) => void paths.push(req.path);
+  const ask = (req, res, next) => next(void (req.asked = ['a question']));
+  const made = protect(pool, { principal: () => principal, routes });
+  const request = await listen(express().use(ask, made, (req, res) => res.json({})));
+  await request({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, '/questions');
+  assert.deepEqual(paths, ['/questions']);
+});

@@ -9,7 +9,7 @@ import { Hono } from 'hono';
 import Koa from 'koa';
 import { map } from 'rxjs';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
-import { pool, protection } from './gaps.mjs';
+import { pool, protection } from './log_support.mjs';
 import { summaryOf } from './own_commits.mjs';
 import { insert, newKey, principal } from './support.mjs';
 

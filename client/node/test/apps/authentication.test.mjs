@@ -12,7 +12,7 @@ import express from 'express';
 import validator from 'express-openapi-validator';
 import Koa from 'koa';
 import { fetchFrom, listen } from '../entries.mjs';
-import { logged, nameIn, newPath, pool, post, postTwice, protection } from '../gaps.mjs';
+import { logged, nameIn, newPath, pool, post, postTwice, protection } from '../log_support.mjs';
 import { example } from '../manual.mjs';
 import { insert, newKey, principal } from '../support.mjs';
 

@@ -8,7 +8,7 @@ import express4 from 'express-4';
 import { Hono } from 'hono';
 import Koa from 'koa';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
-import { logged, nameIn, newPath, pool, post, postTwice, protection } from './gaps.mjs';
+import { logged, nameIn, newPath, pool, post, postTwice, protection } from './log_support.mjs';
 import { insert, newKey, principal } from './support.mjs';
 
 const write = () => insert(pool, 'missed');
