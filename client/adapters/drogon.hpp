@@ -89,7 +89,8 @@ inline void protect(DrogonSender sender, DrogonOptions options = {});
 /// - A transaction that the handler opens is a savepoint. It costs one round trip, and its rollback costs another. You
 ///   can respond in its commit callback. Its setTimeout has no effect, so the client's timeout applies.
 /// - SET LOCAL or set_config(..., true) outside of your transactions lasts for the request, and costs two more round
-///   trips. Inside a transaction it costs three. Deferred triggers do not run with a role that you set.
+///   trips. Inside a transaction it costs three. We reset your role before the commit, so deferred triggers run with
+///   the role from before your SET ROLE.
 /// - The response waits for your open statements and transactions. Work that begins after you have responded waits for
 ///   the commit and then uses the pool, or fails if the response was an error. If you call db() after you have
 ///   responded, the handler may be running again, and you would get the client of that new attempt.
@@ -109,8 +110,8 @@ inline void protect(DrogonSender sender, DrogonOptions options = {});
 ///   progress, as after a crash.
 ///
 /// Drogon's pool serves all waiting transactions before any waiting statement, so keyed requests could starve your
-/// other requests. To prevent that, while one of our transactions waits for a connection, each further one first waits
-/// in the queue of statements, which costs it one more round trip.
+/// other requests. So if one of our transactions is already waiting for a connection, the next keyed request first
+/// sends a plain statement. That puts it behind your waiting statements, and costs it one more round trip.
 ///
 /// execSqlSync and futures work on the returned client, and the driver itself never blocks an event loop.
 /// @return `client` itself if the request has no key, or if `client` is not the one that DrogonOptions::client returns

@@ -62,8 +62,9 @@ std::optional<Problem> Call::find_key() {
     const std::optional<std::string> header = key_of(http, service->header);
     const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
     if (!wants_key) {
-        // Warn only if the driver has transaction_without_key, as Stage does. The other drivers make operations keyed
-        // by default, so there the application has switched the key off on purpose.
+        // Warn only for a driver such as Stage, where it is easy to forget Operation::keyed. Our other drivers, which
+        // clear transaction_without_key, honour a key by default, so there the application has switched it off on
+        // purpose.
         if (header && service->options.transaction_without_key && !is_safe(http.method)) {
             warn(
                 "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, "

@@ -36,7 +36,8 @@ struct Call {
     Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
          std::shared_ptr<const http::Request> request);
 
-    /// Checks the request, and sets `actor`. If the request is to be protected by a key, also sets `key` and `facts`.
+    /// Checks the request, and sets `actor`. If a key is to protect the request, also sets `key` and `facts`, the JSON
+    /// that describes the request to idempotency_open.
     /// @return the refusal to send, or nothing if the request may go on
     [[nodiscard]] std::optional<http::Response> admit(const std::variant<Actor, Problem>& sender);
 

@@ -21,8 +21,9 @@ namespace idempotency {
 /// @param role is quoted as an identifier
 [[nodiscard]] std::string missing_grant(const std::string& role, const std::string& reason);
 
-/// Returns the log text for any other exception, which is the name of its type. The message is left out by default,
-/// because it can reveal the request: a JSON library, for example, quotes the text that it could not parse.
+/// Returns the log text for an exception that is not a database error. The text is the name of the exception's type. It
+/// leaves out the message by default, because that can reveal the request: a JSON library, for example, quotes the text
+/// that it could not parse.
 /// @param with_message logs what() instead
 [[nodiscard]] std::string log_text(const std::exception& error, bool with_message);
 

@@ -22,9 +22,9 @@ public:
     CutOff() : Error("08006", "the connection was lost during a long attempt, so the handler does not run again") {}
 };
 
-/// An exception without a SQLSTATE from AtMostOnce::RunStatement, so nobody knows whether the statement was sent. It
-/// counts as 08001 (no connection) and not as 08006 (connection lost). After 08006 the key may be claimed, so during an
-/// outage every request would start a background thread to close its key.
+/// The error that we throw if the application's AtMostOnce::RunStatement throws without a SQLSTATE. Nobody knows then
+/// whether the statement was sent, and we report 08001 (no connection). If we reported 08006 (connection lost), the key
+/// might be claimed, so during an outage every request would start a background thread to close its key.
 struct Unexplained : Error {
     explicit Unexplained(const std::string& message) : Error("08001", message) {}
 };

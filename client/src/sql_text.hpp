@@ -11,9 +11,10 @@ namespace idempotency {
 [[nodiscard]] bool ends_transaction(std::string_view sql);
 [[nodiscard]] bool sets_savepoint(std::string_view sql);
 
-/// Whether the text is a single statement that ends the transaction. An inner transaction replaces such a text with a
-/// command for its savepoint, so a second statement would be lost unnoticed. The functions above read only the first
-/// statement, because their text is sent in a pipeline, where PostgreSQL refuses a text with several.
+/// Whether the text ends the transaction and has no second statement. In a transaction that the handler opens, we
+/// replace such a text with a command for a savepoint. For "COMMIT; INSERT ...", that would silently drop the INSERT.
+/// The functions above read only the first statement, because their text is sent in a pipeline, where PostgreSQL
+/// refuses a text with several.
 [[nodiscard]] bool only_ends_transaction(std::string_view sql);
 
 /// These two functions look for session-level advisory locks, which outlive a transaction.

@@ -174,7 +174,8 @@ std::string with_request(std::string_view statement, std::string_view then) {
     return sql.append(then);
 }
 
-// Only with_request() makes a query that begins with WITH. Every other query of an exchange begins with SELECT.
+// The first word shows whether with_request() made the query, because every other Query that protocol::Exchange gives
+// to a driver begins with SELECT.
 bool is_made_with_request(std::string_view sql) { return sql.starts_with("WITH "); }
 
 bool is_about(const http::Request& request, const Error& error) {

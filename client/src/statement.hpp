@@ -10,10 +10,11 @@
 
 namespace idempotency {
 
-/// Builds one query around the application's statement, with two common table expressions. The statement can read
-/// `request`, which has the body, principal_id and path from $1 to $3. `response` has one row with the statement's
-/// status, body and one_time_secret, which are NULL if the statement returned no row.
-/// @param statement text of the application, never of a request
+/// Builds one query around the application's statement, with two common table expressions:
+/// - `request`, which the statement can read, has the body, principal_id and path from $1 to $3.
+/// - `response` has one row with the statement's status, body and one_time_secret. They are NULL if the statement
+///   returned no row.
+/// @param statement is pasted into the query, so it must be trusted SQL and never come from a request
 /// @param then      a SELECT that reads from response
 [[nodiscard]] std::string with_request(std::string_view statement, std::string_view then);
 

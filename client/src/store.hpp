@@ -66,7 +66,9 @@ struct Marks {
     std::string commit;
     std::string commit_with_effect;
     std::string recover;
-    protocol::Query always;              ///< calls idempotency_mark with parameters; marks even without a write
+    /// Marks the key even without a write. It passes the claim as query parameters, whereas the texts above have the
+    /// claim pasted in.
+    protocol::Query always;
     std::chrono::seconds takeover_time;  ///< after this time, a retry can take a key without a mark
     bool can_report_mark;                ///< whether the database is new enough to accept Ending::has_mark
 };
@@ -141,7 +143,8 @@ struct TextQuery {
 /// @throws ProgramError if the text is not the result of a TextQuery
 [[nodiscard]] protocol::Values row_in(const std::string& result);
 
-// The helpers below also serve keyed_request.cpp, which calls the SQL functions from before idempotency_open.
+// The helpers below also serve keyed_request.cpp, which wraps the older SQL interface: idempotency_begin_request and
+// idempotency_end_request.
 
 /// The columns of a row that came as one value in binary format.
 [[nodiscard]] std::array<std::optional<std::string_view>, 5> columns_of(std::string_view record);

@@ -27,8 +27,8 @@ public:
         Place& operator=(const Place&) = delete;
 
         [[nodiscard]] bool has_turn() const;
-        /// @param wake is called when this place becomes the first in its queue, or at once if it is. It must not
-        /// throw.
+        /// Calls `wake` when this request becomes the first in its key's queue. If the request is already first, `wake`
+        /// is called at once. `wake` must not throw.
         void on_turn(std::function<void()> wake);
 
     private:

@@ -130,12 +130,13 @@ public:
     using RunStatement = std::function<std::string(const std::string& sql, const std::string& parameter)>;
 
     /// Returns the response to send for an exception of a handler, or throws if the exception is a real failure.
-    /// AtMostOnce calls this function only for a request with a key. Without a key, the exception reaches your HTTP
-    /// server, so return the same response that your HTTP server makes of it.
+    /// Return the response that your HTTP server would send for this exception, so that a client gets the same with and
+    /// without a key. Without a key, AtMostOnce does not call this function, and the exception reaches your HTTP
+    /// server.
     using ResponseOfException = std::function<http::Response(const std::exception_ptr& exception)>;
 
     /// Makes an AtMostOnce that stores its keys through `connections`, which is usually a Pool. It connects only when a
-    /// request has a key. Link idempotency::idempotency.
+    /// request has a key. This constructor needs libpq, so link the CMake target idempotency::idempotency.
     /// @param connections must outlive this object
     /// @throws ProgramError if the option key_format or header is not valid
     explicit AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options = {});
@@ -168,8 +169,8 @@ public:
     ///   and `replay_cookies` apply as operation.hpp says.
     /// - `allows_query`, `binary` and `redirects` are always on, because a key must not forbid what a handler does.
     /// - `statement`, `in_steps` and `atomic = true` need Stage. Here they get a 500, and the log names the field.
-    /// @param sender is the user, or the Problem with which you refuse the request. The key of an Actor{} does nothing,
-    /// and the log warns of it.
+    /// @param sender is the user, or the Problem with which you refuse the request. For an anonymous sender, Actor{},
+    /// the request's Idempotency-Key is ignored, and the log warns of that.
     /// @param request has the target as the client sent it, and the whole body. Without a key, the body is not read.
     /// @param handler runs in this thread, and only after the mark has committed
     /// @return the response of the handler, a replay, or a problem document (RFC 9457). If the database is unavailable

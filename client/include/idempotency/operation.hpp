@@ -17,8 +17,9 @@ namespace idempotency {
 /// An operation of your API.
 struct Operation {
     std::string action;  ///< the name of the operation, which is stored with the key, e.g. "orders.create"
-    /// Whether the operation honours the header Idempotency-Key. With Stage, false means that the header is ignored.
-    /// With libpqxx and AtMostOnce, false still honours a key on a method that writes, but never requires one.
+    /// With Stage, true honours the header Idempotency-Key, and false ignores it.
+    /// With libpqxx and AtMostOnce, true honours the header on every method, and `key_required` applies. False makes
+    /// the header optional, and ignores it on GET, HEAD, OPTIONS and TRACE.
     bool keyed = false;
     bool key_required = true;  ///< whether a keyed operation refuses a request without the header
     std::size_t body_limit = std::size_t{1024} * 1024;  ///< bytes; a larger body gets a 413

@@ -160,9 +160,10 @@ public:
     /// connection, and 08006 if the connection was lost. The handler never runs again.
     [[nodiscard]] Next failed(const std::exception_ptr& exception);
 
-    /// Call it after Respond. It runs the context's hooks if the handler has responded with a status below 400. It
-    /// drops the hooks if the attempt has lost its key, or if the key has no mark and could not be closed, because a
-    /// retry may then run the handler and its hooks again.
+    /// Runs the context's hooks if the handler has responded with a status below 400. Call finish() after the exchange
+    /// has returned Respond as its Next.
+    /// The hooks are dropped in two cases, because a retry may then run the handler and its hooks again: the attempt
+    /// has lost its key, or a key without a mark could not be closed.
     void finish(BasicContext& context);
 
     /// Calls finish() if the handler has run. After a replay, there is no context.

@@ -1,4 +1,5 @@
-// Builds the SQL that reads the settings in libpqxx::Options::local_settings, whose SET LOCAL ends with a Work.
+// Builds the SQL that reads the settings named in libpqxx::Options::local_settings. In a keyed request, the handler's
+// transaction (libpqxx::Work) is only a savepoint, so we have to restore these settings when it commits.
 #include "idempotency/detail/local_settings.hpp"
 
 #include <utility>

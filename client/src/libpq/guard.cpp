@@ -47,8 +47,8 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
         remember_role();
         request.has_set_role = true;
     }
-    // A read-only mode that is set in an inner transaction ends when that savepoint is released. So end_read_only() is
-    // needed only if the handler sets the mode outside of any inner transaction.
+    // has_set_read_only makes us undo the read-only mode after the handler, so that we can store the response. A
+    // transaction that the handler opens is a savepoint, and a mode that is set there ends with that savepoint anyway.
     request.has_set_read_only |= request.is_in_keyed_handler && request.savepoints.empty() && may_set_read_only(sql);
     for (RequestScope::Savepoint& savepoint : request.savepoints) {
         std::erase_if(savepoint.settings, [&](const auto& setting) { return sets_for_session(sql, setting.first); });

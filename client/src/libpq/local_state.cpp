@@ -90,8 +90,8 @@ void Transaction::State::end_read_only() { queue.push_back({"RELEASE " + savepoi
 
 void Transaction::State::end_role() {
     if (std::optional<Statement> check = deferred_check(/*has_set_constraints=*/false)) {
-        // Run the deferred triggers before the role is reset, so that they run under the handler's role as at its
-        // COMMIT.
+        // Run the deferred triggers before we reset the role. They then run under the handler's role, as they would if
+        // the handler itself had committed.
         queue.push_back(*std::move(check));
     }
     queue.push_back({std::string(return_to_role), {}});

@@ -102,7 +102,8 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     TransactionAccess::State& state = *TransactionAccess::state(transaction_);
     const ConnectionState& session = *state.session;
     RequestScope& request = *session.request;
-    // libpq learns whether the transaction has failed only from the last message of PostgreSQL's latest reply.
+    // The handler may have left the end of PostgreSQL's last reply unread. Read it now, because only that message
+    // (ReadyForQuery) tells libpq whether the transaction has failed.
     read_end_of_reply(state.connection, state.deadline);
     request.commit_forbidden |= request.savepoints.size() > state.level;
     seen.has_statement = activity() != activity_before_;

@@ -37,9 +37,9 @@ public:
     /// @param holds_key whether a key is claimed. If the handler then ends the transaction, it cannot open another one.
     /// @param hooks the handler's hooks. The rollback of an inner transaction removes the hooks that were added in it.
     void enter_handler(bool holds_key, std::vector<std::function<void()>>& hooks);
-    /// Call it after the handler has returned `status`. It records in `seen` what the handler did, and undoes the
-    /// handler's role and read-only mode if the work is to commit. If an inner transaction is still open, the request
-    /// cannot commit.
+    /// Records in `seen` what the handler did, after the handler has returned `status`. If the handler has succeeded,
+    /// this also reverts its SET ROLE and SET TRANSACTION READ ONLY, so that we can store the response. If the handler
+    /// has left a transaction of its own open, the request cannot commit.
     void leave_handler(int status, protocol::Seen& seen);
 
 private:

@@ -15,8 +15,9 @@ namespace idempotency {
 namespace {
 
 // idempotency_open overwrites the setting app.principal. If the application has set it in StageOptions::at_begin, we
-// save that value and restore it after the claim, so that the handler sees the same value with and without a key. We do
-// not save the connection's default, which we learn by calling set_config with NULL.
+// save that value and restore it after the claim, so that the handler sees the same value with and without a key. A
+// value that equals the connection's default counts as not set, so nullif compares the two. set_config with NULL
+// returns that default.
 constexpr std::string_view remember_principal = R"(SELECT pg_catalog.set_config('idempotency_claim.principal',
     coalesce(nullif(pg_catalog.current_setting('app.principal', true), pg_catalog.set_config('app.principal', NULL, true)), ''), true))";
 constexpr std::string_view restore_principal = R"(SELECT pg_catalog.set_config('app.principal', remembered, true)
@@ -110,8 +111,9 @@ private:
     void command(protocol::Command command) override {
         state().enqueue({std::move(command.sql), parameters_of(std::move(command.values))});
         if (keeps_principal()) {
-            // idempotency_open has overwritten app.principal. Restore it here, because the last instruction before the
-            // handler or Operation::statement runs is always a Command.
+            // idempotency_open has overwritten app.principal, so restore the application's value. protocol::Exchange
+            // always calls for a command() right before the handler or Operation::statement runs, so both see that
+            // value.
             state().enqueue({std::string(restore_principal), {}});
         }
     }
@@ -148,7 +150,8 @@ private:
     std::optional<Context>& context_;  ///< the context of the last run of the handler
     RequestTransaction transaction_;
     Code code_;
-    bool is_step_ = false;  ///< whether this driver runs a step, which uses the handler's context
+    /// Whether this driver runs one step of a handler. A step gets no new Context, but shares the handler's.
+    bool is_step_ = false;
 };
 
 Transaction& Context::transaction() const {

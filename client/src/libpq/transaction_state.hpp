@@ -42,8 +42,8 @@ struct Transaction::State {
     bool is_expected = false;   ///< a transaction has to be open when the next statement runs
     std::optional<Error> stop;  ///< why nothing can run any more
     unsigned uses = 0;          ///< how often the application has used the transaction, even without success
-    /// The connection's RollbackWatch::losses() when this transaction began. If that count has grown, a ROLLBACK has
-    /// undone more than its sender's work.
+    /// The value of RollbackWatch::losses() when this transaction began. That count grows when code sends BEGIN and
+    /// ROLLBACK inside of an open transaction. PostgreSQL ignores the BEGIN, so the ROLLBACK undoes earlier work too.
     unsigned losses_before = 0;
 
     /// For an inner transaction, the request that it belongs to.
@@ -55,16 +55,17 @@ struct Transaction::State {
         return (is_expected || !is_own) && PQtransactionStatus(connection) != PQTRANS_IDLE;
     }
 
-    // These functions implement those of Transaction. Each Statement says whether the library or the application wrote
-    // it.
+    // The implementations of Transaction's public functions with the same names. The library also calls them directly,
+    // for its own SQL.
     Rows execute(Statement statement);
     void enqueue(Statement statement);
     void commit();
     Rows execute_and_commit(Statement statement);
 
-    /// Each function that the application calls on a Transaction begins with use().
+    /// Counts the call in `uses`, and borrows a connection if there is none yet. Each function that the application
+    /// calls on a Transaction begins with use().
     void use();
-    /// Works like use(), for a call that sends the queued statements to PostgreSQL.
+    /// Calls use(), and checks that the connection is free, so that the caller can send the queued statements.
     /// @throws Error 55006 if the connection is busy with a statement that the application sent through libpq. The
     /// queued statements then stay in `queue`.
     void use_to_send();
@@ -92,14 +93,15 @@ struct Transaction::State {
     void end_read_only();
 
 private:
-    /// Sends the queued statements, and reads the current role and search_path. An inner transaction restores both when
-    /// it commits, as the end of a real transaction would after SET LOCAL.
+    /// Sends the queued statements, and returns the current role and search_path. A transaction that the handler opens
+    /// is only a savepoint, so it saves these values and restores them at its commit, as a real COMMIT undoes SET
+    /// LOCAL.
     [[nodiscard]] Settings read_settings();
     /// Returns the statement that checks the deferred constraints and runs the deferred triggers, as COMMIT does.
-    /// Finding that statement can send the queue.
+    /// This function may have to query the database, which also sends the statements that wait in `queue`.
     /// @return nothing if there is nothing to check
-    /// @throws Error, and ProgramError if the database has to be updated. After a ProgramError, the request cannot
-    /// commit.
+    /// @throws Error, and ProgramError if the check is needed but our SQL functions for it are missing. After a
+    /// ProgramError, the request cannot commit.
     [[nodiscard]] std::optional<Statement> deferred_check(bool has_set_constraints);
     [[nodiscard]] detail::DeferredChecks find_deferred_checks();
     /// Queues statements that restore the settings in `before`, because RELEASE SAVEPOINT does not undo SET LOCAL.
@@ -108,8 +110,9 @@ private:
     void remember_role();
 
     // In guard.cpp.
-    /// Call it before a handler's statement is queued. It refuses a statement after the end of a keyed transaction, and
-    /// queues our own statements first if the handler's would commit, release an advisory lock or change the role.
+    /// guard_request() checks each statement of a handler before it is queued, and refuses it if the transaction that
+    /// held the key has ended. If the statement would commit, release an advisory lock or change the role, we queue a
+    /// statement of our own before it. guard_commit() does that for a commit.
     void guard_request(RequestScope& request, const Statement& statement);
     void guard_commit(const RequestScope& request);
 
@@ -151,7 +154,9 @@ struct RequestScope {
     bool has_set_role = false;
     bool has_set_read_only = false;
     bool has_own_rollback = false;  ///< the handler has sent ROLLBACK or ROLLBACK TO with libpq
-    bool was_cut = false;           ///< the handler's ROLLBACK ended the transaction, so we cut the connection
+    /// The handler's ROLLBACK ended the transaction, so we shut down the socket. Otherwise the handler's next statement
+    /// would commit without the key.
+    bool was_cut = false;
     /// Set if a deferred constraint of an outer transaction did not hold when an inner transaction wanted to commit.
     /// Nothing may commit then.
     std::optional<Error> violation;
@@ -165,8 +170,8 @@ struct RequestScope {
     void guard_libpq(PGconn* connection, std::string_view command) noexcept;
 };
 
-/// Call it for a connection that you have just got from a ConnectionSource. It discards any results that the
-/// connection's previous user has left unread.
+/// Discards any results that the connection's previous user has left unread. Call make_ready() on each connection that
+/// you get from a ConnectionSource.
 void make_ready(PGconn* connection, TimePoint deadline);
 
 /// 25P01, for a statement that would run outside of its transaction.

@@ -140,9 +140,9 @@ Next Exchange::Machine::opened() {
     if (result.next == "run") {
         return claimed(result.claim.value());
     }
-    // An earlier idempotency_open of this attempt may have lost its reply. The present reply shows that the earlier
-    // call has not claimed the key. The exception is a timeout on the key's lock, because the earlier call may hold
-    // that lock and still commit.
+    // is_unsettled_ means that we may hold the key, because an earlier idempotency_open lost its reply. This reply
+    // normally shows that we do not. But if this call timed out on the key's lock, the earlier call may still commit.
+    // That matters if it also sets the mark, because a retry cannot take over a marked key.
     is_unsettled_ = is_unsettled_ && marks_with_claim_ && store::has_waited_in_vain(result);
     if (in_background_until_) {
         return is_unsettled_ && may_try_again() ? try_again("", &Machine::open) : respond({});
@@ -281,9 +281,9 @@ Next Exchange::Machine::closed() {
     return respond(std::move(outcome_.response));
 }
 
-/// Whether retries get outcome_unknown after this reply of idempotency_close. For a 5xx, the reply "send" means that
-/// the key has a mark. If PostgreSQL has lost the mark, the reply is "watch", so we also check whether we saw a mark
-/// commit.
+/// Whether the handler has failed with a 5xx after its key was marked, so that the outcome is unknown.
+/// idempotency_close then replies "send". If PostgreSQL has lost the mark, the reply is "watch" instead, so we also
+/// check our own note that the mark was committed.
 bool Exchange::Machine::has_failed_after_mark(const store::Result& closed) const {
     const int status = outcome_.response.status;
     const bool frees_key = !outcome_.has_run || store::is_temporary(operation_, status);

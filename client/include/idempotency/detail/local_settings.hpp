@@ -24,9 +24,9 @@ private:
     std::string columns_;
 };
 
-/// Notices a handler that relies on a plain SET to outlast its Work. Before the real commit, we cannot see whether a
-/// value came from SET or from SET LOCAL, so Work::commit undoes both. The sign of such a handler is this sequence:
-/// SET, Work::commit, a write, RESET. That write has run without the setting that the handler expected.
+/// Notices a handler that relies on a plain SET to outlast its libpqxx::Work, which is a savepoint in a keyed request.
+/// Work::commit undoes SET as well as SET LOCAL, because we cannot tell their values apart. If a handler runs SET,
+/// Work::commit, a write and then RESET, the RESET shows that it expected the setting to apply to the write.
 class PlainSetCheck {
 public:
     void see_undo(std::string_view name) noexcept {

@@ -20,8 +20,8 @@ public:
     /// Registers the calling thread in a RequestThreads for as long as the Entry lives.
     class Entry {
     public:
-        /// @param variable the thread_local current_scope as the caller sees it. A shared library may have another
-        /// copy.
+        /// @param variable the caller's copy of the thread_local current_scope. The Entry stores its address in
+        /// `threads`, where a shared library with a separate copy of current_scope can find it.
         Entry(RequestThreads& threads, Scope*& variable);
         Entry(const Entry&) = delete;
         Entry& operator=(const Entry&) = delete;
@@ -29,7 +29,8 @@ public:
 
     private:
         RequestThreads& threads_;
-        /// For a nested request, the current_scope that the outer request had registered. The destructor restores it.
+        /// The address that `threads_` had for this thread before this Entry replaced it, which the destructor puts
+        /// back. It is null unless this request is nested in another request.
         Scope* const* outer_ = nullptr;
     };
 
