@@ -10,7 +10,7 @@
 namespace idempotency::citus {
 namespace {
 
-int key_locks = 0;  ///< how many KeyLocks this transaction has taken, minus its calls of release()
+int key_locks = 0;  ///< how many KeyLocks this transaction has taken and not released with release()
 
 struct Savepoint {
     SubTransactionId id = InvalidSubTransactionId;

@@ -30,8 +30,8 @@ void watch_transactions();
 /// no trace on the local server.
 [[nodiscard]] bool may_have_delegated();
 
-/// Whether the latest savepoint has run a command that writes, and was not rolled back. Returns false if in doubt.
-/// @param since a command id. A savepoint that began before that command is ignored.
+/// Whether the savepoint that began last is still open, and has run a command that writes. Returns false if in doubt.
+/// @param since the id of the first command after the claim. A savepoint that began earlier is ignored.
 [[nodiscard]] bool has_written_in_savepoint(CommandId since);
 
 /// Makes the requests with the same key wait for each other on the local server, where lock_timeout applies and

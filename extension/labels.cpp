@@ -49,8 +49,9 @@ Taken take_draft(const char* schema, const Request& request) {
 }  // namespace
 
 bool could_be_step(const Uuid& key, std::string_view given) {
-    // The keys of steps are UUIDs of version 8. The key format "text" yields version 8 too, but by hashing what the
-    // client sent, so the client cannot choose the result. That is why the key also has to occur in the given text.
+    // A client could compute the key of a step, a UUID of version 8, and send it as its own key. The key format "text"
+    // yields version 8 too, but as a hash of the header, which the client cannot aim at a step's key. To exclude such
+    // hashes, we require that the UUID itself occurs in the header.
     return key.version() == 8 && strcasestr(std::string(given).c_str(), key.to_string().c_str()) != nullptr;
 }
 
@@ -67,8 +68,8 @@ bool step_has_found_header(const char* schema, const Uuid& principal_id, const U
 FormClaim claim_over_draft(const KeyTable& table, const Request& request) {
     for (int tries = 1;; ++tries) {
         Taken taken = take_draft(table.schema(), request);
-        // Claim again even if no draft was found, because the first click of a double click may have replaced the draft
-        // just now.
+        // The caller's claim has found a row with another fingerprint. Repeat the claim even if we found no draft: the
+        // first click of a double click may just have replaced the draft, and then this request gets a replay.
         const Claim result = claim(table, request);
         if (result.outcome != Outcome::reuse || !taken.was_draft || tries == tries_max) {
             return {result, std::move(taken.draft)};

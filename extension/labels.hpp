@@ -1,6 +1,6 @@
-// Special rows of idempotency_keys, which have a label before their action. "(header) " keeps a client's key apart from
-// the key of a step, so that no header can replay a step. "(draft) " is on the response to a form's preview or
-// autosave, which a later request of that form may replace.
+// Labels, which are prefixes of the column action in idempotency_keys. "(header) " says that a client chose the key, so
+// that a client that sends the key of a step is not taken for that step. "(draft) " is on the response to a form's
+// preview or autosave, which a later request of that form may replace.
 // sql/labels.sql has the rules. Used by request.cpp, open.cpp and close.cpp.
 #pragma once
 
@@ -22,11 +22,11 @@ namespace idempotency::labels {
 [[nodiscard]] Datum action_of_header(Datum action);
 
 /// Whether the row that is stored under a client's key belongs to a step.
-/// @param action the request's action as text, without a label. idempotency_find_request has no action to pass.
+/// @param action the request's action, without a prefix such as "(header) ", or nullopt if the caller does not know it
 [[nodiscard]] bool header_has_found_step(const char* schema, const Uuid& principal_id, const Uuid& key,
                                          std::optional<Datum> action);
 
-/// Whether the row that is stored under a step's key belongs to a request whose client sent that key.
+/// Whether a step's key is already taken by an ordinary request, because a client sent the same UUID as its own key.
 [[nodiscard]] bool step_has_found_header(const char* schema, const Uuid& principal_id, const Uuid& key);
 
 struct FormClaim {

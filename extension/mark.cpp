@@ -81,16 +81,17 @@ void lock_on_worker(const OwnedTable& table, const Uuid& principal_id, const Uui
 
 /// Marks the key of an attempt. Every role may do so, because a handler can change its role. Knowing the id of the
 /// attempt is the permission.
-/// @param always the argument of idempotency_mark. A library passes true when it marks on a second connection, so an
-///   open transaction of the handler may hold a lock on the row.
+/// @param always true if the library marks on a second connection. An open transaction of the handler may then hold a
+///   lock on the row, so with Citus we first call lock_on_worker(), whose wait has a time limit.
 /// @throws pg::ServerError IK008 if the key does not belong to this attempt
 void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt, bool always) {
     static pg::Statement first_mark(
         "UPDATE %s.idempotency_keys SET response_status = 101"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
         " RETURNING CASE WHEN response_body ? 'first_status' THEN response_body ->> 'keep_until' END");
-    // If the attempt has already ended without a mark, its row expires soon, so a late mark sets the expiry back to
-    // keep_until. That takes a second statement, because Citus cannot cast a column to a timestamp within an UPDATE.
+    // A handler can still write after its attempt has ended, when the unmarked row is about to expire. The mark then
+    // extends the row's life to keep_until, the time until which we keep an unknown outcome. That takes a second
+    // statement, because Citus cannot cast a column to a timestamp within an UPDATE.
     static pg::Statement prolong(
         "UPDATE %s.idempotency_keys SET expires_at = $3::timestamptz WHERE principal_id = $1 AND key = $2");
     static pg::Statement earlier_mark(

@@ -1,7 +1,7 @@
-// idempotency_lookup, idempotency_open_cases and idempotency_stored_secrets, which report on the keys to roles that may
-// not read idempotency_keys. Each calls an SQL function that the extension shares with the SQL-only installation, with
-// the privileges of the table's owner. SECURITY DEFINER would be unsafe: it would run as a superuser, and even a read
-// of the table can run code that the table's owner has written.
+// The reports idempotency_lookup, idempotency_open_cases and idempotency_stored_secrets. Their callers need no
+// privilege on idempotency_keys, because each report switches to the table's owner. It then calls an SQL function that
+// the SQL-only installation uses too. SECURITY DEFINER would be unsafe: it would run as a superuser, and even a read of
+// the table can run code that the table's owner has written.
 #include <optional>
 
 #include "key_table.hpp"

@@ -1,5 +1,6 @@
 -- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
--- idempotency_mark asks in both installations, because such a transaction counts as a read.
+-- Such a transaction counts as a read, so idempotency_mark does not mark its key. The extension and
+-- the SQL-only installation share this file.
 --
 -- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, even
 -- if a trigger, a rule or a foreign key has made the write. So the locks name each table that was
@@ -51,9 +52,9 @@ BEGIN
     RETURN false;
   END IF;
 
-  -- A change of a system catalog, as by GRANT, keeps no lock, so we read the statistics counters.
-  -- The counters can include the session's transactions of the last seconds, which at worst causes
-  -- a needless mark.
+  -- The transaction may also have written to a system catalog, as GRANT does. Such a write keeps no
+  -- lock, so we look for it in the row counters, pg_stat_get_xact_tuples_*. They can include the
+  -- session's transactions of the last seconds, which at worst causes a needless mark.
   RETURN current_setting('track_counts')::boolean AND NOT EXISTS (
     SELECT FROM pg_class
     WHERE oid < first_user_object AND relkind = 'r'

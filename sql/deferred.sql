@@ -115,7 +115,8 @@ BEGIN
         NULL;
       END;
     END IF;
-    -- A constraint trigger of the application can write to more tables, so look again after one.
+    -- If we have just fired a constraint trigger of the application, it may have written to more
+    -- tables. The loop then runs again, to check the constraints of those tables.
     EXIT WHEN names.may_write IS NOT TRUE;
   END LOOP;
 

@@ -32,7 +32,8 @@ CREATE FUNCTION @extschema@.idempotency_require_no_retry(
 RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- idempotency_add_principal is called only on trial here, so hide its warning if it fails.
+-- We call idempotency_add_principal only to see whether it works, and roll the call back. So hide
+-- the warning that it gives if it fails.
 SET client_min_messages = error
 AS $$
 DECLARE

@@ -2,9 +2,9 @@
 
 -- To drop a partition, we need an exclusive lock on the table of keys, and new requests queue up
 -- behind us while we wait for that lock. So this function normally takes the lock only if it is
--- free. On a busy table it never is, so the function waits once four partitions are empty, and
--- records the wait with COMMENT ON the newest empty partition. If the wait fails, the function does
--- not wait again until four more partitions are empty.
+-- free. A busy table is always locked, so when four partitions are empty, we do wait for the lock.
+-- If that wait fails, we do not wait again until four more partitions are empty. To remember a
+-- failed wait, we put a COMMENT ON the newest empty partition.
 CREATE FUNCTION idempotency_drop_partitions(keys regclass, wait_ms integer DEFAULT 0)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -60,8 +60,9 @@ BEGIN
     END LOOP;
   EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
     NULL;
-      -- No lock, so nothing is dropped. If we have waited, the COMMENT ON above stays, and keeps
-      -- the next cleanups from waiting until four more partitions are empty.
+      -- We did not get the lock, so nothing is dropped. If we waited for it, the note that we put
+      -- on the newest empty partition stays. Later cleanups do not wait for the lock as long as
+      -- they find that note on one of the four newest empty partitions.
   END;
 EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
   NULL; -- another cleanup is at work

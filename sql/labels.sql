@@ -30,17 +30,19 @@ BEGIN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
-  -- Except for the C++ library of 1.2, libraries append a space and the step's name to the action.
-  -- So if one action extends the other, the longer one belongs to a step. That can be the caller's
-  -- action too, because libraries of 1.2 pass a step's key as if it were a header.
+  -- The caller has a key from a header. Is one of the two, the caller or the stored row, a step of
+  -- the other? A step's action is the request's action, a space and the step's name (except in the
+  -- C++ library of 1.2), so we test whether one action extends the other. We test both ways,
+  -- because in libraries of 1.2 a step calls us as if its key came from a header.
   IF action IS NOT NULL THEN
     RETURN (starts_with(stored, action || ' ')
       OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
   END IF;
 
-  -- idempotency_find_request passes no action to compare with. So we look for the request that the
-  -- stored row would be a step of: a row with the same fingerprint, whose action is the beginning
-  -- of the stored action. A row with a label, or without a space in its action, is never a step.
+  -- We have to decide whether the stored row is a step without knowing the caller's action, which
+  -- idempotency_find_request does not pass. The row is a step if its parent request exists: a row
+  -- with the same fingerprint, whose action is the beginning of the stored action. An action with a
+  -- prefix such as "(header) ", or without a space, never belongs to a step.
   IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
     RETURN false;
   END IF;

@@ -69,12 +69,12 @@ BEGIN
     secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
   body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
 
-  -- Store the key as an unknown outcome. The row gets a new attempt id, so that a repeated
-  -- idempotency_close of this attempt does not mistake the row's mark for the lost mark.
+  -- Store the key as an unknown outcome, which is a marked row (status 101). The row gets a new
+  -- attempt id, or a repeated idempotency_close would think that this attempt still had its mark.
   --
   -- We also overwrite an unmarked row, even if a retry has claimed it meanwhile. That retry then
-  -- fails at its mark, before its write commits. A claim that a session before version 1.7 has made
-  -- has no action and no fingerprint, so we use placeholders.
+  -- fails at its mark, before its write commits. Before version 1.7, the claim did not include the
+  -- action and the fingerprint, so we use placeholders if they are missing.
   EXECUTE format($query$
     INSERT INTO %s AS k (principal_id, key, action, request_sha256, response_status, response_body,
       resource_id, created_at, expires_at)

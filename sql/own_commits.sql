@@ -53,9 +53,10 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The attempt has no mark. If it has ended with a status, any request can take the key over.
-  -- Otherwise only a request with own commits can, in two cases: the attempt is older than
-  -- takeover_after, or it is the caller's own attempt, which never got the reply to its claim.
+  -- The attempt has no mark. If its handler has responded (first_status is set), any request can
+  -- take the key over. Otherwise the caller has to use own commits, and one of two things must
+  -- hold: the attempt is older than takeover_after, or the caller is that same attempt, and repeats
+  -- its claim because the reply was lost.
   IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
     RETURN;
   END IF;
@@ -113,20 +114,20 @@ COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
 'back.';
 
 -- Decides what becomes of the key when an attempt ends. The caller has locked the row of the
--- attempt. has_mark is null if that row is gone. kind says what a request in one transaction would
--- do with the response:
+-- attempt. has_mark is null if that row is gone. kind classifies the response, which matters if
+-- the handler had no effect:
 --
---   success       store it
---   page          store it if it has an effect; a redirect counts as a page
---   final_error   store it, except for a form
---   other         leave the key free
+--   success       a 2xx other than an HTML page, which is stored
+--   page          an HTML page with a 2xx, or a redirect; neither is stored
+--   final_error   an error that is stored, unless the key comes from a form
+--   other         any other error, which is not stored
 --
 -- Returns send or watch, which idempotency_close passes on as its reply, or one of these:
 --
 --   store           store the response in the attempt's row
 --   stored_before   an earlier call has stored the response, but its reply was lost
---   replaced        this attempt has lost its key or its write, so it cannot have succeeded
---   unknown         this attempt has lost a write, and may have had other effects
+--   replaced        the attempt has not succeeded: its key was taken over, or its write was lost
+--   unknown         a crash has lost one of its writes, but other effects of the attempt may remain
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
 RETURNS text
@@ -185,8 +186,9 @@ BEGIN
       END;
     END IF;
   ELSIF has_mark IS NULL THEN
-    -- The attempt's row is gone. Usually a retry has taken the key over. But the handler may also
-    -- have deleted its own principal, and the key with it, and then its response is still valid.
+    -- The attempt's row is gone. Usually a retry has taken the key over. But the row also
+    -- disappears if the handler deletes its own principal. In that case we send the handler's
+    -- response as usual.
     IF is_stored IS NULL AND NOT was_refused THEN
       EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
         (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
@@ -222,8 +224,8 @@ BEGIN
       USING principal, id;
       expiry := times ->> 'keep_until';
       IF status < 500 THEN
-        -- The outcome is known, so no operator needs the row until keep_until. It expires with its
-        -- ttl instead, but not within the next 24 hours.
+        -- keep_until is the late expiry that gives an operator time to resolve an unknown outcome.
+        -- This outcome is known, so the row expires with its ttl, but not within the next 24 hours.
         expiry := least(expiry, greatest((times ->> 'expires_at')::timestamptz,
           clock_timestamp() + interval '24 hours'));
       END IF;

@@ -12,8 +12,8 @@ SET search_path = pg_catalog, pg_temp
 SET jit = off
 AS $$
 DECLARE
-  -- These limits keep a busy route from crowding out a rare one, and large responses from making
-  -- the search slow.
+  -- We examine only a sample of the responses. The limit per action keeps a busy route from filling
+  -- that sample, and the limits on size keep large responses from making this function slow.
   responses_per_action constant integer := 10;
   responses_in_all constant integer := 1000;
   characters_per_response constant integer := 65536;

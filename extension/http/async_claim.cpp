@@ -47,8 +47,8 @@ void on_transaction_event(XactEvent event, void* /*argument*/) {
 void watch_transactions() { RegisterXactCallback(on_transaction_event, nullptr); }
 
 void note(const char* schema, Oid partition) {
-    // With Citus the commit always waits for the disk. A write on a worker leaves no local WAL, so we would miss it,
-    // and the local commit decides whether that write commits.
+    // With Citus the commit always waits for the disk, because it may also commit a write on a worker. Such a write
+    // leaves no local WAL, so on_transaction_event() would think that the transaction has written only the claim.
     if (citus::is_installed() || !OidIsValid(partition)) {
         return;
     }

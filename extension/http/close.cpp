@@ -189,9 +189,9 @@ private:
                                    replaced_draft};
     }
 
-    /// Binds the key of the HTTP request to its fingerprint, as bind_to_steps() describes. We do so at the end of a
-    /// step and not at its start, because steps can run in parallel or nested, and would wait for each other's lock on
-    /// that key.
+    /// Stores a row under the key of the HTTP request, so that a request with another fingerprint cannot use that key.
+    /// We do so at the end of a step and not at its start, because steps can run in parallel or nested, and would wait
+    /// for each other's lock on that row.
     /// @return the response to send for the whole request, if this step must not commit
     [[nodiscard]] std::optional<HttpResponse> bind_request() const {
         const Request request = request_of(claim_, principal_id_, claim_.required_uuid("key"));
@@ -224,8 +224,8 @@ private:
     /// Raises an error if the handler has had an effect and then responds with a 3xx that is not a success, such as a
     /// 307. The effect would be rolled back, although the client may follow the redirect and see a success.
     void require_no_effect(int status) const {
-        // With steps, has_effect is no sign of a hook. Steps have committed already, so the rollback does not lose
-        // them.
+        // The member has_effect normally means that the handler has added a hook. In a request with steps it can just
+        // mean that a step has run. That is harmless, because a step has committed already and survives the rollback.
         const bool has_hook = response_.boolean("has_effect") && !claim_.boolean("has_steps");
         const bool is_not_modified = status == 304 && !is_undone_ && effect::has_changed_nothing(started_);
         if (has_hook || (!is_not_modified && has_written())) {

@@ -16,8 +16,8 @@ namespace idempotency::cookies {
 void store(const char* schema, const Uuid& principal_id, const Uuid& key, const std::string& headers,
            const Members& response);
 
-/// Returns the headers of a replay with the cookies of the stored response added.
-/// @param headers a JSON object, as is the result
+/// Adds the cookies of the stored response to the headers of a replay, and returns all headers as a JSON object.
+/// @param headers the headers of the replay, as a JSON object
 [[nodiscard]] std::string add_to(const char* schema, const std::string& headers, const Response& stored);
 
 }  // namespace idempotency::cookies

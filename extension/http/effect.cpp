@@ -77,8 +77,8 @@ bool is_in_savepoint(const StartedRow& started) {
            std::ranges::any_of(written, [&](TransactionId xid) { return TransactionIdFollows(xid, started.xid); });
 }
 
-// A savepoint gets a transaction id when it first changes a row. With Citus that row can be on a worker, so a missing
-// id proves nothing.
+// A savepoint gets a transaction id when it first changes a row, so a savepoint without an id has changed nothing. With
+// Citus we always return false, because a change on a worker assigns no local id.
 bool has_changed_nothing(const StartedRow& started) {
     return OidIsValid(started.table) && !TransactionIdIsValid(GetCurrentTransactionIdIfAny()) &&
            !is_in_savepoint(started) && !has_notified() && !citus::is_installed();

@@ -41,8 +41,9 @@ struct Parsed {
     bool is_kept_as_sent = false;
 };
 
-/// Builds the Response to store: the status, the resource id, and the body as jsonb if it is JSON. If the body is too
-/// long for jsonb and so is kept as it was sent, the Response has only the result of outline_or_nothing().
+/// Builds the Response to store: the status, the resource id, and the body as jsonb if it is JSON. Of a body that is
+/// too long for jsonb, the Response gets only the outermost level, from which we read members such as "id".
+/// is_kept_as_sent then tells the caller to store the handler's original text.
 /// @param needs_json whether a body that is not JSON raises an error
 Parsed parse(const HandlerResponse& given, bool needs_json) {
     Parsed parsed{{static_cast<std::int16_t>(given.status), {}, given.resource_id}};
@@ -89,7 +90,8 @@ bool leaves_key_free(Oid function, const Uuid& principal_id, const Uuid& key, co
         return false;
     }
     const StartedRow& started = started_row(principal_id, key);
-    // Most redirects follow a write, so for them we skip effect::may_remain(), which is more exact but slower.
+    // Did the handler write? was_attempted() is fast, but also counts a write that was rolled back. Most redirects do
+    // follow a write, so we use the slower and more exact may_remain() only for pages.
     const char* const schema = schema_of(function);
     return given.is_redirect ? !effect::was_attempted(started, schema) : !effect::may_remain(started, schema);
 }

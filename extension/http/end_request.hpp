@@ -21,7 +21,7 @@ struct HandlerResponse {
     bool is_redirect = false;  ///< whether the response is a 301, 302 or 303 with a Location
     bool is_secret = false;
     bool has_effect = false;       ///< whether the handler had an effect outside of this transaction, such as a step
-    bool is_final_anyway = false;  ///< store the response whatever its status is, as decided for own commits
+    bool is_final_anyway = false;  ///< set if idempotency_end_attempt says to store the response, whatever its status
     std::optional<Uuid> resource_id;
     std::string_view location;   ///< the template for the Location of a 201, such as /orders/{resource_id}
     std::optional<Datum> claim;  ///< jsonb, if the response comes from idempotency_close
@@ -42,15 +42,16 @@ struct HandlerResponse {
 
 /// Whether to commit the request's transaction, and the headers and body to send afterwards.
 struct End {
-    /// Can be true although nothing is stored: the request has no key, or its response leaves the key free.
+    /// Whether the caller should commit. True does not imply that the response was stored: the request may have no key,
+    /// or end_request() may have deleted the key's row, and that deletion has to commit.
     bool commits = false;
     std::string headers = "{}";
     std::optional<Datum> new_body;  ///< text to send in place of the handler's body, so that it matches a replay
 };
 
-/// Ends a request whose key this transaction has claimed. A final response is stored, except that an HTML page or a
-/// redirect without an effect deletes the key's row. If the response is not final, the key stays in progress, and the
-/// caller has to roll back.
+/// Ends a request whose key this transaction has claimed. A final response is stored. But if the handler had no effect
+/// and responds with an HTML page or a redirect, the key's row is deleted instead. If the response is not final, the
+/// key stays in progress, and the caller has to roll back.
 /// @param function the OID of any function of the extension
 [[nodiscard]] End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given);
 

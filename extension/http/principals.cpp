@@ -15,7 +15,8 @@ namespace {
 bool is_for_a_partition(Oid constraint) {
     const HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
     if (!HeapTupleIsValid(row)) {
-        return true;  // the constraint is gone, so it was the copy for a partition that has just been detached
+        // The foreign key has vanished just now. That happens to a partition's copy when the partition is detached.
+        return true;
     }
     const bool has_parent = OidIsValid(reinterpret_cast<Form_pg_constraint>(GETSTRUCT(row))->conparentid);
     ReleaseSysCache(row);

@@ -8,8 +8,9 @@ namespace idempotency::write_after_rollback {
 /// Starts to listen to PostgreSQL's transaction events. Called by _PG_init.
 void watch_transactions();
 
-/// Records whether a handler runs in this transaction from now on. idempotency_open and idempotency_close call this
-/// function. Their call shows that the library is sending the statements again, so it also lifts the ban on writes.
+/// Records whether a handler runs in this transaction from now on. It also allows writes to commit again, if we were
+/// refusing them after a handler's ROLLBACK. That is safe because the callers are idempotency_open and
+/// idempotency_close, which only the library calls, so the handler's SQL has ended.
 void expect_handler(bool runs) noexcept;
 
 }  // namespace idempotency::write_after_rollback

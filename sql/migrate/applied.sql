@@ -29,8 +29,9 @@ WITH installation AS (
 SELECT ARRAY(
   SELECT number
   FROM installation, LATERAL (VALUES
-    -- If the table of keys is missing, migration 1 counts as applied only if we may drop the table
-    -- principals, which means that we have created it and the application has added no column.
+    -- Reverting an applied migration 1 drops the table principals. So without a table of keys,
+    -- migration 1 counts as applied only if that drop would be safe: we have created principals,
+    -- and the application has added no column.
     (1, keys IS NOT NULL
       OR (obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
         OR EXISTS (

@@ -13,8 +13,9 @@ DECLARE
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
-  -- An INSERT runs the table's defaults and CHECK constraints with the caller's privileges. So we
-  -- also skip the test request unless the table's owner has those privileges anyway.
+  -- The table's owner could put code into a default or a CHECK constraint, and our INSERT would run
+  -- that code with the caller's privileges. So we run the test request only if the owner is a
+  -- member of the caller's role, and thus has nothing to gain.
   is_trusted boolean := (
     SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN

@@ -1,6 +1,7 @@
 -- Distributes the table of keys over the Citus workers, by principal_id. migrations/migrate runs
--- this file in place of migration 00005, because it handles two more cases: the application has
--- already distributed the table "principals", or the table of keys has no foreign key.
+-- this file in place of migration 00005. Unlike that migration, this file also works if the
+-- application has already distributed the table "principals", or if the table of keys has no
+-- foreign key.
 
 -- A foreign key to a reference table needs one connection per worker for the whole transaction.
 SET LOCAL citus.multi_shard_modify_mode = 'sequential';

@@ -22,8 +22,8 @@ BEGIN
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
     -- We recognize the SQL-only installation by one of its functions together with one of its
-    -- types, because an application will hardly use both names. Each has two candidates, so that we
-    -- also find an installation that has lost an object.
+    -- types, because an application will hardly use both names. We accept either of two functions
+    -- and either of two types, so that we also find an installation that has lost an object.
     SELECT 2, 'portable', pronamespace
     FROM pg_proc
     JOIN pg_type ON typnamespace = pronamespace
@@ -36,8 +36,8 @@ BEGIN
     WHERE relname = 'idempotency_keys'
     AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
     UNION ALL
-    -- Only migration 00001 has run, so only our table principals exists. We install in the schema
-    -- of that table, unless the caller has chosen a schema.
+    -- The last case: only the first migration has run, which creates the table "principals". We
+    -- install in the schema of that table, unless the caller has chosen a schema.
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''

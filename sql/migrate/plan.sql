@@ -63,8 +63,8 @@ BEGIN
     is_current := to_regprocedure(home || '.idempotency_begin_request'
       '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
     IF NOT is_current THEN
-      -- Forget the old functions, so that keep_privileges.sql does not copy their privileges, which
-      -- had another meaning in those builds.
+      -- The installed functions are from before 1.0, when a grant on them had another meaning.
+      -- Empty the list of old objects, so that keep_privileges.sql does not copy their grants.
       SET LOCAL idempotency_migrate.before = '[]';
     END IF;
   ELSIF string_to_array(installed_version, '.')::integer[]
@@ -78,9 +78,9 @@ BEGIN
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
-      -- We also replace the functions if the cleanup's function has another owner than the table of
-      -- keys, and the caller has the privileges of both owners, so that the update can correct the
-      -- owner.
+      -- idempotency_delete_expired should belong to the owner of the table of keys. If it does not,
+      -- we replace the functions, which corrects the owner. That works only if the caller has the
+      -- privileges of both owners.
       AND NOT EXISTS (
         SELECT FROM pg_proc AS p, pg_class AS c
         WHERE p.oid = to_regprocedure(home || '.idempotency_delete_expired(integer)')

@@ -1,9 +1,10 @@
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
--- Stores a row with the status 102 under the key of a request with steps, so that a request with
--- another fingerprint cannot use that key. We do so when a step ends, and not when it begins,
--- because the row's lock would block other steps that run at the same time or inside of this step.
+-- Reserves the key of the HTTP request that a step belongs to, so that a request with another
+-- fingerprint cannot use that key. The row gets the status 102, which stands for a request with
+-- steps and no response yet. This function runs when a step ends, and not when it begins, because
+-- the row's lock would block other steps that run at the same time or inside of this step.
 -- Returns the response for the client if the step must not commit, or else NULL.
 CREATE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
@@ -83,9 +84,9 @@ BEGIN
     RETURN 'again';
   END IF;
 
-  -- We roll back a 3xx other than 301 to 303 with a Location. But a client that follows the
-  -- redirect may get a 200, and believe that its write has happened. So after a write we raise an
-  -- error.
+  -- A 301, 302 or 303 with a Location is a success, and does not get here. After any other 3xx, the
+  -- request is rolled back. But a client that follows the redirect may get a 200, and believe that
+  -- its write has happened. So if the handler has written, we raise an error.
   IF status / 100 = 3 THEN
     is_not_modified := status = 304
       AND NOT is_undone
@@ -93,9 +94,10 @@ BEGIN
     has_written := @extschema@.idempotency_has_run_command(principal, id)
       AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
     -- A 304 is allowed after an UPDATE that found no row. The first call of
-    -- idempotency_savepoint_has_written, above, has ruled out a real write, but only if the handler
-    -- runs in a savepoint. Since then, idempotency_has_run_command has updated the key's row. So a
-    -- second call returns true exactly if there is a savepoint.
+    -- idempotency_savepoint_has_written, above, rules out a real write only if the handler runs in
+    -- a savepoint, so we now test that there is a savepoint. idempotency_has_run_command has just
+    -- updated the key's row. If a savepoint is open, that update counts as its write, and the
+    -- second call returns true.
     is_not_modified := is_not_modified
       AND @extschema@.idempotency_savepoint_has_written(claimed_by);
     IF has_hook OR has_written AND NOT is_not_modified THEN
@@ -219,9 +221,9 @@ BEGIN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
   ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
-    -- idempotency_end checks whether a page or a redirect had an effect, with
-    -- idempotency_has_run_command. That function works only once, because it writes itself. So if
-    -- we need its answer here, we pass has_effect on to idempotency_end.
+    -- idempotency_has_run_command updates the key's row, so a second call would see that update and
+    -- always return true. idempotency_end calls it for a page or a redirect. So if we call it here
+    -- first, we pass the answer to idempotency_end in has_effect.
     IF opened ? 'replaced_draft'
       OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
     THEN

@@ -66,15 +66,15 @@ SET enable_seqscan = off
 AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
-  -- PostgreSQL numbers the commands of a transaction that write or lock rows. first_command is the
-  -- number of the INSERT that claimed the key. If the handler has run no such command, only the
-  -- foreign key's checks of that INSERT lie between it and our UPDATE below.
+  -- PostgreSQL numbers the commands of a transaction that write or lock rows. We detect such a
+  -- command of the handler by a gap between two numbers: first_command, that of the INSERT that
+  -- claimed the key, and this_command, that of our UPDATE below.
   first_command bigint := (
     SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
-  -- The number of commands that the foreign key used to check the key's principal. We count only
-  -- checks that have surely run as a command, because otherwise we could take a write of the
-  -- handler for a check. From PostgreSQL 19 on, the check of a foreign key can do without a
-  -- command.
+  -- The check of the foreign key on principal_id locks a row, so it also uses up a command number
+  -- after the claim. We count those checks, to subtract them from the gap between the numbers. Too
+  -- high a count would hide a write of the handler, so we count only checks that surely used a
+  -- number. From PostgreSQL 19 on, a check may use none.
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
@@ -191,10 +191,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
 'Internal: whether a retry gets the same response from its JSON alone.';
 
--- Returns only the members id, version and code of a large body, or NULL for a small body. We avoid
--- jsonb for a large body, because the conversion takes 40 times the text's size in memory.
--- Exponents count as size, because jsonb prints a number such as 1e9999 with all its zeros. The
--- operator -> of the type json builds no tree.
+-- Returns only the members id, version and code of a large body, or NULL for a small body. We read
+-- them with the type json, because a conversion to jsonb takes 40 times the text's size in memory.
+-- Exponents count as size, because jsonb prints a number such as 1e9999 with all its zeros.
 CREATE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE

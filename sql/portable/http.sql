@@ -153,9 +153,9 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The label "(header) " records that a client, and not a step, has chosen this key. In the format
-  -- text we cannot know that, because libraries of 1.2 run their steps through this function,
-  -- always in that format.
+  -- The label "(header) " records that a client, and not a step, has chosen this key. We omit the
+  -- label if key_format is "text", because the caller could then be a step: libraries of 1.2 run
+  -- their steps through this function, always with that setting.
   IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
     label := '(header) ';
   END IF;
@@ -216,9 +216,10 @@ BEGIN
     AND contype = 'f'
     AND conparentid = 0
     AND ours.attname = 'principal_id'
-    -- Skip the lookup if this function's owner cannot see all principals. Also skip it if the owner
-    -- of the principals table lacks the privileges of this function, because a read can run that
-    -- owner's code. We then return true, and leave the check to the foreign key at the claim.
+    -- This function runs as its owner. Skip the lookup if that role cannot see all principals. Also
+    -- skip it unless the owner of the principals table is a member of that role, because a table's
+    -- owner can make a SELECT run any code, which would get that role's privileges. We then return
+    -- true, and leave the check to the foreign key at the claim.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
     AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')

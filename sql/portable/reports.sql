@@ -1,14 +1,15 @@
 -- The reports on the keys. A role can be allowed to call them without being allowed to read the
 -- table idempotency_keys.
 --
--- The reports run with the privileges of their owner. The owner of the schema could replace a
--- function that a report calls by name. So their bodies are in standard SQL (BEGIN ATOMIC), whose
--- calls PostgreSQL resolves when it creates the report. A function that a report calls can then be
--- dropped only together with that report.
+-- The reports run with the privileges of their owner. The owner of the schema could gain those
+-- privileges by replacing a function that a report calls by name. So the reports' bodies are in
+-- standard SQL (BEGIN ATOMIC), whose calls PostgreSQL resolves when it creates the report. A
+-- function that a report calls can then be dropped only together with that report.
 
 -- Returns the table of keys, or raises an error if a report would silently miss keys. With FORCE
--- ROW LEVEL SECURITY, the policies apply to the reports too. A policy that shows the keys of
--- app.principal is enough for a lookup, but a report on all keys needs a policy that hides nothing.
+-- ROW LEVEL SECURITY, the policies apply to the reports too. For the report idempotency_lookup, a
+-- policy that shows the keys of app.principal is enough. A report on all keys needs a policy that
+-- hides nothing.
 CREATE FUNCTION @extschema@.idempotency_keys_to_read(needs_all_keys boolean)
 RETURNS regclass
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
