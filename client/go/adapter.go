@@ -49,9 +49,10 @@ func (once *AtMostOnce) Wrap(handler http.Handler) http.Handler {
 	})
 }
 
-// WrapServer wraps a whole framework, so that it can store everything that the framework writes,
-// such as the response to an error that a handler has returned. It protects only the requests that
-// reach [AtMostOnce.Claim] or [AtMostOnce.Wrap], and logs other routes that succeed with a key.
+// WrapServer wraps a whole framework in order to store everything that the framework writes, such
+// as the response to an error that a handler has returned. A request is protected only if it
+// reaches [AtMostOnce.Claim] or [AtMostOnce.Wrap]. If a request with a key succeeds without
+// reaching either, WrapServer logs its route.
 //
 // WrapServer returns an http.HandlerFunc so that you cannot register it as middleware by mistake.
 // Inside of a framework, it would finish before the framework has written the response to a
@@ -85,10 +86,10 @@ func (once *AtMostOnce) Claim(w http.ResponseWriter, r *http.Request, principal 
 	return false
 }
 
-// Shutdown waits for the keys that are being closed in the background, because PostgreSQL was
-// unavailable when their requests ended. The wait takes about a minute at most. Call Shutdown after
-// that of your HTTP server, and before you close the pool. If the context ends first, Shutdown
-// returns the context's error.
+// Shutdown waits for background work, for about a minute at most. If PostgreSQL is unavailable when
+// a request ends, the package keeps trying to record the outcome in the background. Call
+// http.Server.Shutdown first, then this method, and then close the pool. If the context ends first,
+// Shutdown returns the context's error.
 func (once *AtMostOnce) Shutdown(ctx context.Context) error {
 	return once.background.wait(ctx)
 }

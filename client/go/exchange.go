@@ -11,8 +11,9 @@ import (
 	"unicode/utf8"
 )
 
-// An exchange handles one request with a key. It is created outside of the framework, where it can
-// see the whole response, and changes nothing until a middleware knows the user and calls claim.
+// An exchange handles one request with a key. WrapServer or Wrap creates it before calling the
+// wrapped handler, so that the exchange sees the whole response. It passes the response through
+// unchanged until a middleware knows the user and calls claim.
 type exchange struct {
 	once        *AtMostOnce
 	original    *http.Request
@@ -137,8 +138,9 @@ func (e *exchange) open(r *http.Request, user string, body *requestBody) (*attem
 	return attempt, reply{}
 }
 
-// accept saves the result of the claim for the method end, and holds back or discards the response
-// from now on. It returns false if the request has ended during the claim.
+// accept saves the result of the claim, which e.end reads later. If the handler may run, its
+// response is held back from now on. Otherwise all output is discarded, because a replay or a
+// refusal will replace it. accept returns false if the request has ended during the claim.
 func (e *exchange) accept(result *claimResult) bool {
 	e.lock.Lock()
 	defer e.lock.Unlock()
@@ -213,8 +215,9 @@ func endingOf(response recording, rules Rules, hasReturned bool) ending {
 	if !hasReturned {
 		return ending{Status: 500, Temporary: slices.Contains(rules.TemporaryStatuses, 500)}
 	}
-	// The handler has written nothing, so net/http may still send the client a 200. We record a 500
-	// that is never temporary, because the retry of a success must not run.
+	// The handler has returned without writing a response. The client may still get a 200 from
+	// net/http, so the request may have succeeded and must not run again. We have no response to
+	// store, so we record a 500 that is never temporary: a retry gets outcome_unknown.
 	if response.status == 0 {
 		return ending{Status: 500}
 	}

@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 'use strict';
-// The command `npx pg-idempotency install`, which calls install() from the command line.
+// The package's executable, which installs or updates the SQL functions without a migration tool.
 const { parseArgs } = require('node:util');
 const { install, isSchemaName, print } = require('./install.js');
 

@@ -50,7 +50,8 @@ function hadOtherKey(sent, parsed) {
   try {
     return sortedJson(sent) !== sortedJson(parsed);
   } catch {
-    // Version 1.2 failed on arguments that cannot be written as JSON, so it stored no key.
+    // The arguments cannot be written as JSON. Version 1.2 of this package failed on such a call,
+    // so there is no older key to look up.
     return false;
   }
 }
@@ -105,7 +106,7 @@ function runnerOf(shared) {
 }
 
 /**
- * Builds the function idempotentTool().
+ * Builds idempotentTool(), which registers MCP tools that replay their result for a repeated call.
  * @param {Shared} shared
  * @returns {(server: any) => (name: string, config: unknown, callback: (...args: any[]) => any) =>
  *   unknown}

@@ -34,7 +34,7 @@ class _Exchange(Protocol):
         """Implements Idempotency.on_commit()."""
 
     def mark_effect(self) -> object:
-        """Implements Idempotency.mark_effect()."""
+        """Marks the key, so that a retry does not run the handler. See the public method below."""
 
 
 class Idempotency:

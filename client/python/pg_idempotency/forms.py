@@ -83,8 +83,8 @@ def is_by_script(headers: Mapping[str, str]) -> bool:
 def may_be_own_field(values: Sequence[str]) -> bool:
     """Whether a form's idempotency_key may be a field that the application uses itself.
 
-    That is possible if the field is not empty, and none of its values is a UUIDv7, as
-    idempotency_field() writes it, or has a control character, which suggests a damaged key.
+    The answer is no if the field is empty. It is also no if any value looks like a key: a UUIDv7,
+    which idempotency_field() writes, or text with a control character, which suggests damage.
     """
     is_key = (UUID_7.fullmatch(value) or CONTROL_CHARACTER.search(value) for value in values)
     return any(values) and not any(is_key)

@@ -14,8 +14,9 @@ SCHEMA = "idempotency"
 # We run only the part of schema.sql between these two comments. Outside of them are BEGIN, COMMIT
 # and the settings for people who run the file with psql.
 BEGIN, END = "-- +pg_idempotency Begin", "-- +pg_idempotency End"
-# We hide PostgreSQL's messages with these severities. psycopg 2 reports a severity in PostgreSQL's
-# language, so if that language is not English, we show these messages as warnings too.
+# We hide PostgreSQL's messages with these severities, and turn all others into warnings. With
+# psycopg 2, a severity can be translated (lc_messages). It then does not match this list, so even a
+# notice becomes a warning.
 LOWER_SEVERITIES = ("DEBUG", "LOG", "INFO", "NOTICE")
 
 

@@ -107,8 +107,9 @@ class Steps(Generic[R]):
             outcome = await transaction.run(operation)
             result = await self._result_of(outcome, runner, log)
             if self._database.has_lost_session:
-                # The connection broke while we waited for the reply to the step's COMMIT. The step
-                # has its result, but the handler must not go on with a new connection.
+                # The connection broke during the step's COMMIT, and we read the result on a new
+                # connection. The handler must not go on there, because the new connection lacks
+                # what earlier code has set on the old one, such as a tenant.
                 raise Unavailable(LOST_SESSION)
             return result
         except Unavailable as error:
@@ -145,7 +146,8 @@ class Steps(Generic[R]):
     def _admit(self, name: str) -> None:
         """Raises an error if a step must not run.
 
-        That includes the error of an earlier step, because the handler may have caught it.
+        If an earlier step was refused or cannot commit, no later step runs either, even if the
+        handler has caught the earlier step's error.
         """
         if self.refusal is not None:
             raise Stopped(f"The step {name} does not run, because an earlier one could not.")
@@ -183,7 +185,7 @@ class Steps(Generic[R]):
 def _ends_retries(status: int) -> bool:
     """Whether a client stops retrying after this status.
 
-    An exception of a handler in steps must not lead to such a status, because the service that the
-    handler has called may have acted.
+    If a handler in steps raises an exception, we send a 503 in place of such a status. A service
+    that the handler called may have acted, so the client has to retry to finish the steps.
     """
     return status < 500 and status not in (401, 429)

@@ -19,9 +19,9 @@ class PgIdempotency
 
     private
 
-    # A callback that is declared before `idempotent` can rescue the action's error, so that
-    # rescue_with_handler never sends the stored response. We send that response here instead,
-    # because only process_action ends after all callbacks.
+    # After an action's error, our rescue_with_handler above sends the stored response of
+    # rescue_from. But the error never gets there if a callback declared before `idempotent` rescues
+    # it. We then send that response here, because only process_action ends after all callbacks.
     def process_action(*)
       super.tap { @_idempotency&.send_stored_response_despite(nil) }
     end
@@ -36,9 +36,10 @@ class PgIdempotency
     # the controller has a response, so the action does not run after a replay or a refusal.
     def idempotency_response = nil
 
-    # claim_idempotency_key can run the later callbacks a second time, so that Rails halts at
-    # idempotency_response. If Rails has skipped the next around_action because of its condition, it
-    # resumes after that around_action and never halts. So we put an unconditional one first.
+    # To halt the chain, claim_idempotency_key sets a response and yields, possibly for the second
+    # time. That yield has to start at idempotency_response, where Rails sees the response. But if
+    # the next around_action was skipped (by `only:` or `if:`), a second yield starts after it, and
+    # Rails never halts. So we make this unconditional callback the next around_action.
     def after_idempotency_response = yield
   end
 

@@ -70,13 +70,14 @@ class PgIdempotency
       outcome = @keyed.for_step(Request.text(name)).run(EarlierRecords.of_step(@env)) do |attempt|
         attempt.transaction.lend { Result.new(block.call) }
       end
-      # The step may have committed although its connection was lost. If the application had
-      # prepared that connection, as for a tenant, the handler must not go on with a new one.
+      # A step can succeed although its connection was lost during the COMMIT. A new connection
+      # lacks what the application had set on the old one, such as a tenant's search_path, so
+      # check_session then stops the handler.
       @lease.check_session
       value_of(outcome)
     rescue StandardError => e
-      # Refused, and an error that leads to a 503, end the request even if the handler rescues them,
-      # because the response that the handler would then make must not be stored.
+      # Two kinds of error end the request even if the handler rescues them: PgIdempotency::Refused,
+      # and any error that leads to a 503. The handler's response to them must not be stored.
       stop(e) if e.is_a?(Refused) || Retry.unavailable?(e)
       raise
     end

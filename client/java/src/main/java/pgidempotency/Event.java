@@ -26,7 +26,11 @@ public record Event(Kind kind, String action, int status, String detail) {
     REFUSED,
     /** The filter repeats one of its own SQL statements, for example after a deadlock. */
     RETRIED,
-    /** The database connection was lost, so the filter cannot tell yet whether it has committed. */
+    /**
+     * The database connection was lost during one of the filter's own statements, such as the claim
+     * or the storing of the response. The filter does not know yet whether that statement
+     * committed.
+     */
     IN_DOUBT,
     /**
      * The filter sent a 500 or 503. With the detail {@code outcome_unknown}, a handler has failed,
