@@ -62,9 +62,8 @@ std::optional<Problem> Call::find_key() {
     const std::optional<std::string> header = key_of(http, service->header);
     const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
     if (!wants_key) {
-        // Warn only for a driver such as Stage, where it is easy to forget Operation::keyed. Our other drivers, which
-        // clear transaction_without_key, honour a key by default, so there the application has switched it off on
-        // purpose.
+        // Warn only for a driver such as Stage, where it is easy to forget Operation::keyed. Our other drivers set
+        // transaction_without_key to false. They honour keys by default, so they ignore a key only on purpose.
         if (header && service->options.transaction_without_key && !is_safe(http.method)) {
             warn(
                 "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, "
@@ -101,7 +100,7 @@ bool Call::add_older_fingerprints(const store::Result& opened) {
 BasicContext Call::context(int attempt) const { return {operation, actor, correlation_id, key, attempt, id}; }
 
 void Call::complete(http::Response& response) const {
-    drop_forbidden_body(response);  // a replayed response may have been stored with a body
+    drop_forbidden_body(response);  // a 204, 205 or 304 must have no body, even if one was stored
     // A 401 has to name a way to authenticate (RFC 9110 section 11.6.1).
     if (response.status == 401 && !response.headers.get("WWW-Authenticate")) {
         response.headers.set("WWW-Authenticate", "Bearer");

@@ -51,13 +51,14 @@ struct Call {
     /// 204, 205 or 304.
     void complete(http::Response& response) const;
 
-    /// Calls the hooks of a context from this index on, and logs their exceptions.
-    /// @param after_each can be empty
+    /// Calls the context's hooks, starting at the index `first`, and logs their exceptions.
+    /// @param after_each is called after each hook, unless it is empty
     void run_hooks(BasicContext& context, std::size_t first, const std::function<void()>& after_each) const;
 
     void report(Event::Kind kind, int status = 0, std::string_view detail = {},
                 Clock::duration claim_duration = {}) const;
-    /// Reports a response of idempotency_open or idempotency_close: a replay, or a problem with the key.
+    /// Tells the Observer that the client gets a response made by idempotency_open or idempotency_close. The event is
+    /// `replayed` for a stored response, and `refused` for a problem with the key.
     void report_refusal(const http::Response& response, Clock::duration claim_duration) const;
     void warn(std::string_view text) const;
     /// Reports that the request has an unknown outcome. The log line names the claim's principal and key, so that an
@@ -83,7 +84,7 @@ struct Call {
     /// The value of the header Idempotency-Key. It is unset if the request has no key, or if the key is ignored.
     std::optional<std::string> key;
     std::string facts;         ///< the JSON argument of idempotency_open, from store::facts_of
-    bool marks_first = false;  ///< see own_commits::Exchange::mark_first
+    bool marks_first = false;  ///< whether the key is marked before the handler runs, not at its first write
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:

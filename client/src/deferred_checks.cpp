@@ -7,7 +7,8 @@
 namespace idempotency::detail {
 
 DeferredChecks find_deferred_checks(const std::function<protocol::Values(const std::string&)>& first_row) {
-    // Look only in the schema of idempotency_open, because we run the SQL that idempotency_check_statement returns.
+    // We run the SQL that idempotency_check_statement returns, so somebody else's function of that name could inject
+    // SQL. Therefore look for the function only in the schema of idempotency_open.
     const protocol::Values found = first_row("SELECT name FROM (" + store::find_schema().sql + R"()
           AS found (name, refusal)
         WHERE CASE WHEN refusal IS NULL THEN pg_catalog.has_function_privilege(

@@ -44,14 +44,15 @@ Next Exchange::Machine::failed(std::exception_ptr exception) {
 
 Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr& exception) {
     const std::string& sqlstate = error.sqlstate();
-    // then_ is set while the driver does something that we asked for, such as a Query. Only then can a new attempt
-    // help. Otherwise the error comes from the application's authentication, or from a step that has used up its
-    // attempts.
+    // A new attempt at the request can help only if the error comes from something that we asked the driver to do, such
+    // as a Query. In that case `then_` is not null. Other errors come from the application's authentication, or from a
+    // step that has used up its attempts.
     const bool is_ours = then_ != nullptr;
     bool may_run_again = retry::helps_now(sqlstate);
     const bool was_long = failed_at.value_or(Clock::now()) >= short_until_;
-    // If a time limit may have ended the session, the handler must not run again. We may open the key again anyway, to
-    // learn whether a lost COMMIT has succeeded, or to store the response of the handler's last run (see Run::is_kept).
+    // If a time limit may have ended the session, the handler must not run again. We may still call idempotency_open on
+    // a new connection, to learn whether a lost COMMIT has succeeded, or to store a response that we still have in
+    // memory (see Run::is_kept).
     was_cut_off_ |= retry::is_time_limit(sqlstate) || (retry::is_loss(sqlstate) && was_long);
     if (error.in_doubt() && is_ours) {
         // The next idempotency_open tells us whether the attempt has committed. Without a key nobody knows, so the

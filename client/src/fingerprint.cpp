@@ -1,4 +1,4 @@
-// The fingerprint of an HTTP request.
+// Hashes a request's method, target and body, so that a key that is reused for a different request can be refused.
 #include "fingerprint.hpp"
 
 #include <cstring>

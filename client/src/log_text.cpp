@@ -111,7 +111,8 @@ bool has_deleted_its_principal(const Error& error) {
 
 bool is_cut_off(const Error& error) { return dynamic_cast<const retry::CutOff*>(&error) != nullptr; }
 
-/// How to fix an error whose message is not logged, or does not say how. It is empty for most errors.
+/// Returns advice for the log on how to fix an error, or an empty string for most errors. The advice is needed where
+/// the error's own message is kept out of the log, or names no fix.
 std::string remedy_for(const Error& error) {
     const std::string& code = error.sqlstate();
     const bool names_our_function =

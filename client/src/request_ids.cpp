@@ -62,7 +62,8 @@ std::optional<std::string> key_of(const http::Request& request, std::string_view
 }
 
 std::string savepoint_name(std::size_t level) {
-    // The whole process uses one prefix, so that the statements stay prepared.
+    // The whole process uses one prefix, so that SAVEPOINT and RELEASE have the same SQL text in every request, and
+    // their prepared statements can be reused.
     static const std::string prefix = "\"idempotency " + random_uuid().to_string() + ' ';
     return prefix + std::to_string(level) + '"';
 }
@@ -98,7 +99,8 @@ Actor Actor::guest(std::string_view id, std::optional<std::string_view> tenant) 
 }
 
 Uuid BasicContext::key(std::string_view purpose) const {
-    // Every spelling of the header gives the same key.
+    // Parse the header's value first, so that we derive the same result with or without quotes around the value, and
+    // for a UUID in upper or lower case.
     std::optional<Uuid> key = key_ ? parse_key(*key_, KeyFormat::text) : std::nullopt;
     if (key && actor_.as_guest) {
         // Guests share a principal, so include the guest's id. Otherwise two guests who send the same key would get the

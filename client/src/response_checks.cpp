@@ -1,4 +1,4 @@
-// Checks of responses before they are committed.
+// Checks that a response's status, headers and body can be stored and sent, before the handler's work commits.
 #include "response_checks.hpp"
 
 #include <algorithm>

@@ -12,7 +12,8 @@ namespace idempotency {
 /// Whether the response is a 301, 302 or 303 with a Location, after which the client goes on with a GET.
 [[nodiscard]] bool is_redirect(const http::Response& response);
 
-/// Whether the response has any header besides the Content-Type of plain JSON or of a problem.
+/// Whether the response has any header besides the default Content-Type, which is application/json for a success and
+/// application/problem+json otherwise.
 [[nodiscard]] bool has_own_headers(const http::Response& response);
 
 /// @throws ProgramError if the status or a header cannot be sent

@@ -24,7 +24,8 @@ bool is_time_limit(std::string_view sqlstate) { return sqlstate == "25P03" || sq
 
 bool helps_now(std::string_view sqlstate) {
     const bool is_conflict = sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
-    // Not 08001: the pool has waited for a connection already. Not 08007: that COMMIT may have succeeded.
+    // Two connection errors get no immediate new attempt. After 08001, the pool has already waited for a connection.
+    // After 08007, the COMMIT may have succeeded.
     const bool is_lost = sqlstate == "08006" || sqlstate.starts_with("57P");
     return is_conflict || is_lost;
 }

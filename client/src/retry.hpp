@@ -1,5 +1,5 @@
-// Whether a database error leads to a new attempt, a 503 or a 500. PostgreSQL cannot decide that, since it may be gone.
-// Used by the exchange. tests/vectors/decisions.json has the same rules for all libraries.
+// Whether a database error leads to a new attempt, a 503 or a 500. The library decides, because PostgreSQL may be down.
+// Used by both Exchange classes. tests/vectors/decisions.json has the same rules for all libraries.
 #pragma once
 
 #include <atomic>
@@ -23,8 +23,9 @@ public:
 };
 
 /// The error that we throw if the application's AtMostOnce::RunStatement throws without a SQLSTATE. Nobody knows then
-/// whether the statement was sent, and we report 08001 (no connection). If we reported 08006 (connection lost), the key
-/// might be claimed, so during an outage every request would start a background thread to close its key.
+/// whether the statement was sent, and we report 08001 (no connection). After 08006 (connection lost), the library
+/// would assume that the key may be claimed. During an outage, every request would then start a thread to close its
+/// key.
 struct Unexplained : Error {
     explicit Unexplained(const std::string& message) : Error("08001", message) {}
 };
@@ -51,7 +52,7 @@ struct Unexplained : Error {
 struct Failure {
     bool is_temporary = false;
     bool is_in_doubt = false;      ///< a COMMIT had no reply
-    bool is_keyed = false;         ///< with a key, a retry finds out what happened
+    bool is_keyed = false;         ///< the request has a key, so its retry is safe even if is_in_doubt
     bool may_have_effect = false;  ///< work may have committed in a step, or on another connection
 };
 

@@ -26,8 +26,9 @@ struct Service::State {
     void remember(std::shared_ptr<const store::Installation> found);
 
     void report(const Event& event) const noexcept;
-    /// Passes a warning to the observer, once for each operation and subject.
-    /// @param subject is needed only if the text varies
+    /// Passes a warning to the observer, unless the operation `action` has already had the same warning.
+    /// @param subject if not empty, identifies the warning in place of `text`. Pass it if the text varies between
+    /// requests.
     void warn(const std::string& action, std::string_view text, std::string_view subject = {});
     void warn_each_time(std::string_view action, std::string_view text) const noexcept;
 

@@ -12,9 +12,9 @@ namespace idempotency {
 [[nodiscard]] bool sets_savepoint(std::string_view sql);
 
 /// Whether the text ends the transaction and has no second statement. In a transaction that the handler opens, we
-/// replace such a text with a command for a savepoint. For "COMMIT; INSERT ...", that would silently drop the INSERT.
-/// The functions above read only the first statement, because their text is sent in a pipeline, where PostgreSQL
-/// refuses a text with several.
+/// replace such a text with a command for a savepoint. "COMMIT; INSERT ..." gives false, because replacing it would
+/// drop the INSERT. The functions above need no such check, because they examine SQL for a pipeline, where PostgreSQL
+/// refuses multiple statements in one text.
 [[nodiscard]] bool only_ends_transaction(std::string_view sql);
 
 /// These two functions look for session-level advisory locks, which outlive a transaction.

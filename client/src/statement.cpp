@@ -103,10 +103,11 @@ bool is_word(std::string_view word, std::string_view lower_case) {
     return std::ranges::equal(word, lower_case, {}, [](char c) { return static_cast<char>(c | 0x20); });
 }
 
-/// A statement, split behind its WITH list. PostgreSQL allows INSERT, UPDATE and DELETE only in a top-level WITH, so we
-/// move the statement's own WITH queries into ours.
+/// The application's statement, split into its WITH list and its main statement. with_request() wraps the statement in
+/// a WITH query of its own, and merges the two lists, because PostgreSQL allows INSERT, UPDATE and DELETE only in a
+/// top-level WITH.
 struct Parts {
-    std::string_view recursive;  ///< the word RECURSIVE, or empty
+    std::string_view recursive;  ///< "RECURSIVE" if the statement begins with WITH RECURSIVE, or else empty
     std::string_view queries;    ///< the list behind WITH, or empty
     std::string_view last;       ///< the statement itself, without a semicolon or comment behind it
 };
@@ -128,7 +129,8 @@ Parts parts_of(std::string_view sql) {
                 parts.recursive = word;
                 list = offset(word) + word.size();
             }
-            // A WITH query can be named like a verb, but its name never follows a closing parenthesis.
+            // The main statement begins at a keyword such as SELECT or INSERT that follows a closing parenthesis. A
+            // WITH query can have such a keyword as its name, but a name never follows a closing parenthesis.
             if (depth == 0 && before == ")" &&
                 std::ranges::any_of(verbs, [&](std::string_view verb) { return is_word(word, verb); })) {
                 break;
@@ -189,7 +191,8 @@ bool is_about(const http::Request& request, const Error& error) {
     if (value.empty() || contains(request.body, value) || contains(request.target, value)) {
         return true;
     }
-    // The body may spell the value with JSON escapes, so compare both in the same spelling.
+    // The request body may contain the rejected value with JSON escapes. So serialize the value and the body in the
+    // same way, and search again.
     using nlohmann::json;
     constexpr auto replace = json::error_handler_t::replace;
     const std::string quoted = json(value).dump(-1, ' ', false, replace);

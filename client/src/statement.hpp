@@ -18,11 +18,11 @@ namespace idempotency {
 /// @param then      a SELECT that reads from response
 [[nodiscard]] std::string with_request(std::string_view statement, std::string_view then);
 
-/// Whether a query of an exchange comes from with_request, and so contains text of the application.
+/// Whether with_request() has built this SQL, which then contains the application's Operation::statement.
 [[nodiscard]] bool is_made_with_request(std::string_view sql);
 
-/// Whether the statement failed because it could not read a value from the request. A bad value that comes from a table
-/// is the application's fault instead.
+/// Whether the error is the client's fault, because the statement could not read a value from the request. It is false
+/// for a bad value that comes from a table.
 [[nodiscard]] bool is_about(const http::Request& request, const Error& error);
 
 }  // namespace idempotency

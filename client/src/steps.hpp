@@ -24,7 +24,8 @@ public:
 
     void add_done(std::string name) { done_.push_back(std::move(name)); }
     [[nodiscard]] std::size_t count() const noexcept { return done_.size(); }
-    /// Forgets all but the first `count` steps, because a new attempt of a step calls the steps inside of it again.
+    /// Forgets all but the first `count` completed steps. A step's code can call other steps. Before we repeat a step,
+    /// we pass the count() from its start, so that those nested steps can run again.
     void forget_after(std::size_t count) { done_.resize(count); }
 
     /// Lets no further step run, after a step was refused or has failed temporarily. A retry will continue at that

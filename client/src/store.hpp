@@ -36,7 +36,9 @@ struct Result {
 };
 
 [[nodiscard]] protocol::Query find_schema();
-/// @throws ProgramError if there is no row, or the role may not use the schema. Its message says what to do.
+/// Makes an Installation from the row that the query find_schema() has returned.
+/// @throws ProgramError with advice, if the row is empty (pg_idempotency is missing or too old), or if the role may not
+/// use the schema
 [[nodiscard]] Installation installation_in(const protocol::Values& row, bool is_binary);
 [[nodiscard]] protocol::Query read_settings(const Installation& installation);
 void add_settings(Installation& installation, const protocol::Values& row);
@@ -60,7 +62,7 @@ void add_settings(Installation& installation, const protocol::Values& row);
 [[nodiscard]] protocol::Command set_savepoint();
 [[nodiscard]] protocol::Command undo();
 
-/// The statements for a claim with own commits. own_commits::MarkSql describes them.
+/// The statements that mark a claimed key, for a handler with own commits. own_commits::MarkSql describes them.
 struct Marks {
     std::string first;
     std::string commit;
@@ -70,7 +72,7 @@ struct Marks {
     /// claim pasted in.
     protocol::Query always;
     std::chrono::seconds takeover_time;  ///< after this time, a retry can take a key without a mark
-    bool can_report_mark;                ///< whether the database is new enough to accept Ending::has_mark
+    bool can_report_mark;                ///< whether idempotency_close accepts the JSON member "marked" (since 1.7)
 };
 
 [[nodiscard]] Marks marks_of(const Installation& installation, const std::string& claim);
@@ -82,7 +84,8 @@ struct Marks {
 /// The name of the first cookie that the response sets, and that its replay does not.
 [[nodiscard]] std::optional<std::string> dropped_cookie(const Operation& operation, const http::Response& response);
 
-/// The facts for idempotency_close besides the response.
+/// How an attempt has ended. close() puts these facts into the JSON argument of idempotency_close, beside the
+/// response's status and headers.
 struct Ending {
     const Operation& operation;
     const std::vector<std::string>& sqlstates;
@@ -90,12 +93,14 @@ struct Ending {
     bool is_secret = false;
     bool has_effect = false;
     bool is_incomplete = false;  ///< only with own commits
-    bool frees_key = false;      ///< the status is temporary, although the operation does not list it
-    /// We have seen a mark commit. If idempotency_close then finds no mark, PostgreSQL has lost the marked write.
+    bool frees_key = false;      ///< free the key as if the status were in Operation::temporary_statuses
+    /// Whether we saw that the key's mark was committed. If idempotency_close then finds no mark, PostgreSQL has lost
+    /// the marked write.
     bool has_mark = false;
 };
 
-/// Whether Operation::temporary_statuses has this status.
+/// Whether the application has listed this status in Operation::temporary_statuses. The statuses that are temporary for
+/// every operation, such as 429, do not count here.
 [[nodiscard]] bool is_temporary(const Operation& operation, int status);
 
 [[nodiscard]] protocol::Query close(const Installation& installation, const std::string& claim,
@@ -114,14 +119,15 @@ inline constexpr std::string_view key_is_not_new = "22004";
 /// because a setting can change its status.
 [[nodiscard]] bool is_reuse(const Result& result);
 
-/// Whether idempotency_open says "send" with a request_in_progress, as it does when its wait for the key's lock has
-/// timed out. The answer "wait", with which the library should pause and open again, does not count.
+/// Whether idempotency_open has returned the refusal request_in_progress, as it does when its wait for the key's lock
+/// has timed out. It is false if Result::next is "wait", which tells the library to pause and call again.
 [[nodiscard]] bool has_waited_in_vain(const Result& result);
 
 /// The age of the attempt that idempotency_open tells us to wait for. It is 0 if the database is too old to say.
 [[nodiscard]] std::chrono::milliseconds age_of_attempt(const Result& result);
 
-/// Gives a response the body that PostgreSQL has stored. Its length can differ, because jsonb has its own spacing.
+/// Replaces the response's body with the stored body, which jsonb may have respaced. Removes Content-Length, which may
+/// no longer be right.
 void replace_body(http::Response& response, std::string stored);
 
 /// Copies the headers of a Result into `response`, replacing those with the same name. If the Result has a body, that
@@ -130,7 +136,8 @@ void apply(Result result, http::Response& response);
 
 [[nodiscard]] http::Response response_in(Result result);
 
-/// A query for a database library of which we know nothing. It has one parameter and one result, and both are text.
+/// A query with one text parameter and one text result. Any database library can run such a query, so AtMostOnce uses
+/// this form for the application's RunStatement.
 struct TextQuery {
     std::string sql;
     std::string parameter;
@@ -139,14 +146,14 @@ struct TextQuery {
 /// Rewrites a query so that all its parameters travel in one text, and all its columns come back in one text.
 /// @param query must not use the binary format, and must cast each parameter, as in $1::jsonb
 [[nodiscard]] TextQuery as_text(const protocol::Query& query);
-/// Decodes the text that a TextQuery has returned into the row of the query that was passed to as_text().
+/// Decodes the result of a TextQuery. Returns the row that the original query, before as_text(), would have returned.
 /// @throws ProgramError if the text is not the result of a TextQuery
 [[nodiscard]] protocol::Values row_in(const std::string& result);
 
 // The helpers below also serve keyed_request.cpp, which wraps the older SQL interface: idempotency_begin_request and
 // idempotency_end_request.
 
-/// The columns of a row that came as one value in binary format.
+/// Splits a composite value of five columns, in PostgreSQL's binary format, into those columns.
 [[nodiscard]] std::array<std::optional<std::string_view>, 5> columns_of(std::string_view record);
 [[nodiscard]] int integer_in(std::string_view bytes);
 /// The headers of a response as a JSON object, with an array of values for each name.

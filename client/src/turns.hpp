@@ -10,8 +10,8 @@
 
 namespace idempotency {
 
-/// Has a queue for each key, in which requests wait until the earlier ones with that key have ended. Threads can share
-/// it.
+/// Keeps a queue for each key, in which a request waits until the earlier requests with that key have ended. This class
+/// is thread-safe.
 class Turns {
     using Queue = std::list<std::function<void()>>;  ///< a function to wake each request; the first request is running
     using Queues = std::map<std::string, Queue>;

@@ -1,4 +1,4 @@
-// The version of the library.
+// Returns the version that was compiled into the library, which can differ from that of the caller's headers.
 #include "idempotency/version.hpp"
 
 namespace idempotency {

@@ -121,12 +121,13 @@ public:
     /// Runs `sql` with `parameter` as $1, and returns the only value of its only row. Both are text, and never NULL.
     ///
     /// The statement must have committed when the function returns, so do not run it in a transaction of the
-    /// application. Several threads call the function at once, some of them after their request has ended. If it
-    /// borrows from your pool, call handle() before you borrow, or a burst of requests can wait for itself.
+    /// application. Several threads call the function at once, some of them after their request has ended. If the
+    /// function borrows from your pool, call handle() before your request borrows a connection. Otherwise concurrent
+    /// requests can hold all connections, and deadlock while each waits for a second one.
     ///
     /// The function can throw anything. The statement is then tried once more, and after that the database counts as
-    /// unavailable, so the client gets a 503. If you throw an Error with the SQLSTATE, a lasting fault gets a 500
-    /// instead.
+    /// unavailable, so the client gets a 503. If you throw an Error with PostgreSQL's SQLSTATE, an error that no retry
+    /// can fix, such as a missing privilege, gets a 500 instead.
     using RunStatement = std::function<std::string(const std::string& sql, const std::string& parameter)>;
 
     /// Returns the response to send for an exception of a handler, or throws if the exception is a real failure.

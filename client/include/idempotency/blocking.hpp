@@ -26,7 +26,7 @@ public:
     [[nodiscard]] virtual Next handle(Handle handle) = 0;
 };
 
-/// Drives an exchange to its end, after which the driver holds no connection. Call Exchange::finish next.
+/// Drives an exchange to its end, after which the driver holds no connection. Afterwards, call Exchange::finish.
 /// @param next the result of Exchange::start
 [[nodiscard]] IDEMPOTENCY_EXPORT Respond run(Exchange& exchange, Next next, BlockingDriver& driver);
 

@@ -14,12 +14,13 @@
 
 namespace idempotency {
 
-/// An operation of your API.
+/// The name and the idempotency options of one endpoint of your API, such as POST /orders.
 struct Operation {
     std::string action;  ///< the name of the operation, which is stored with the key, e.g. "orders.create"
-    /// With Stage, true honours the header Idempotency-Key, and false ignores it.
-    /// With libpqxx and AtMostOnce, true honours the header on every method, and `key_required` applies. False makes
-    /// the header optional, and ignores it on GET, HEAD, OPTIONS and TRACE.
+    /// Whether the operation uses the header Idempotency-Key.
+    /// - With Stage, the header is ignored unless `keyed` is true.
+    /// - With libpqxx and AtMostOnce, `keyed = true` honours the header on every method. With `keyed = false`, the
+    ///   header is optional whatever `key_required` says, and is ignored on GET, HEAD, OPTIONS and TRACE.
     bool keyed = false;
     bool key_required = true;  ///< whether a keyed operation refuses a request without the header
     std::size_t body_limit = std::size_t{1024} * 1024;  ///< bytes; a larger body gets a 413
@@ -46,8 +47,8 @@ struct Operation {
     /// Whether a response body can have any bytes. Otherwise the body has to be text, and JSON unless the response has
     /// another Content-Type. With libpqxx, any body is allowed.
     bool binary = false;
-    /// Statuses from 400 to 599 that are never stored, so the retry runs. 401, 428 and 429 are always such statuses.
-    /// With own commits, 500 also covers an exception, and the retry then repeats the writes that came before it.
+    /// Statuses from 400 to 599 that are never stored, so the retry runs. You need not list 401, 428 and 429. With own
+    /// commits, listing 500 also lets a retry run after an exception, which repeats the writes before that exception.
     std::vector<int> temporary_statuses = {};
     /// The names of the cookies that are stored with the response, so that a retry gets them too. No other cookie
     /// reaches the database.
@@ -78,7 +79,8 @@ struct IDEMPOTENCY_EXPORT Actor {
     std::any data = {};                  ///< more about the user for your handlers, such as the session or the roles
     std::optional<Guest> as_guest = {};  ///< set by guest()
 
-    /// The actor for any id of a user, with the principal that the libraries in other languages give it.
+    /// The actor for a user. The id `user` can be any text, and need not be a UUID. Our libraries in other languages
+    /// derive the same principal from the same id.
     /// @param user if it is empty, the request is anonymous
     /// @param tenant separates the keys of one user
     [[nodiscard]] static Actor of(std::string_view user, std::optional<std::string_view> tenant = std::nullopt);

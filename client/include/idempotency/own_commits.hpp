@@ -126,7 +126,7 @@ using Next = std::variant<Pause, Query, Handle, Respond>;
 /// Whether the response that a handler returns contains its body.
 enum class Body {
     whole,
-    streamed,  ///< the HTTP server gets the body later from the handler, so retries learn only the status
+    streamed,  ///< the body is streamed after the handler has returned, so the response cannot be replayed
 };
 
 /// One request, from its key to its response. Use it from one thread at a time.
@@ -150,7 +150,8 @@ public:
     /// @param sender the result of your authentication
     [[nodiscard]] Next start(const std::variant<Actor, Problem>& sender);
 
-    /// Call it after a Pause, or with the first row of a Query.
+    /// Reports that the driver has carried out a Pause or a Query.
+    /// @param row the first row of the Query's result
     [[nodiscard]] Next done(Values row = {});
 
     /// Call it after Handle, with the handler's response.

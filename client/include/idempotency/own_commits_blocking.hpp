@@ -20,13 +20,13 @@ using RunQuery = std::function<Values(const Query&)>;
 /// @return the result of Exchange::handled
 using RunHandler = std::function<Next(const Handle&)>;
 
-/// Drives an exchange to its response. Call Exchange::finish next, and then Background::settle.
+/// Drives an exchange to its response. Afterwards, call Exchange::finish and then Background::settle.
 /// @param next the result of Exchange::start
 [[nodiscard]] IDEMPOTENCY_EXPORT Respond run(Exchange& exchange, Next next, const RunQuery& run_query,
                                              const RunHandler& run_handler);
 
-/// Closes the keys of requests that have responded while the database was gone. Threads can share it.
-/// The destructor waits until each of those keys is closed, or has been tried for a minute.
+/// Closes the keys of requests that have responded while the database was gone. This class is thread-safe. The
+/// destructor waits until each of those keys is closed, or has been tried for a minute.
 class IDEMPOTENCY_EXPORT Background {
 public:
     /// Starts a thread that closes the key if the exchange could not close it (see Exchange::is_unsettled), and does

@@ -52,8 +52,8 @@ struct Commit {};
 
 /// Run the handler, or the code of a step, and call handled().
 struct Handle {
-    /// If false, first roll back the transaction that is open, and return its connection. That happens only with
-    /// Operation::in_steps, or without Options::transaction_without_key.
+    /// If false, first roll back any open transaction, and return its connection. The value is false in two cases: with
+    /// Operation::in_steps, and for a request without a key if Options::transaction_without_key is false.
     bool in_transaction = true;
 };
 
@@ -104,8 +104,8 @@ public:
     /// delay then does not count for the length of the attempt. Call it before handled() or failed().
     void note_failure_time(Clock::time_point time) noexcept;
 
-    /// Call it after Respond. It runs the hooks of the last context if its work has committed, and drops them
-    /// otherwise.
+    /// Runs the handler's hooks if the handler's work has committed, and drops them otherwise. Call it after Respond.
+    /// @param context the context of the handler's last run
     /// @param after_each is called after each hook, and must not throw
     void finish(BasicContext& context, const std::function<void()>& after_each = {});
 
@@ -122,7 +122,8 @@ public:
     void on_turn(std::function<void()> wake);
 
     /// Returns the exchange for a step of this handler. Drive the new exchange like this one, then call its result().
-    /// @throws the reason why no further step may run
+    /// @throws ProgramError if `name` is not UTF-8 text, or a completed step has the same name. If an earlier step was
+    /// refused or has failed temporarily, its exception is thrown again.
     [[nodiscard]] Exchange step(std::string_view name, BasicContext& context);
 
     /// The JSON result of a step that has ended.

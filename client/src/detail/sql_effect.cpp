@@ -1,4 +1,4 @@
-// Looks at the first keyword of a statement, and at the functions that it calls.
+// Decides from a statement's text whether it can write, and whether PostgreSQL could tell us that it has written.
 #include "idempotency/detail/sql_effect.hpp"
 
 #include <algorithm>

@@ -13,7 +13,8 @@ namespace idempotency {
 namespace {
 
 /// Takes each advisory lock of the session once more, until the end of the transaction. If a handler released its lock
-/// before our commit, the next holder would not see its rows. A lock with an objsubid above 2 belongs to Citus.
+/// before our commit, the next holder would not see the handler's writes. The query skips locks with an objsubid above
+/// 2, which belong to Citus.
 constexpr std::string_view keep_advisory_locks = R"(
     SELECT CASE
         WHEN objsubid = 1 AND mode = 'ExclusiveLock' THEN pg_try_advisory_xact_lock(classid::bigint << 32 | objid::bigint)
@@ -36,8 +37,9 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
     }
     request.was_ended |= ends_transaction(sql);
 
-    // We hold each advisory lock until our commit by taking it again for the transaction. Do that before an unlock, and
-    // also before a SAVEPOINT, because ROLLBACK TO would release a lock that we took after the savepoint.
+    // The handler's session-level advisory locks must last until our commit, so keep_advisory_locks takes them again
+    // for the transaction. That query has to run before an unlock. It also has to run before a SAVEPOINT, because
+    // ROLLBACK TO would release a lock that we took after the savepoint.
     if (releases_advisory_lock(sql) || (request.has_advisory_lock && sets_savepoint(sql))) {
         queue.push_back({std::string(keep_advisory_locks), {}});
     }
@@ -47,8 +49,8 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
         remember_role();
         request.has_set_role = true;
     }
-    // has_set_read_only makes us undo the read-only mode after the handler, so that we can store the response. A
-    // transaction that the handler opens is a savepoint, and a mode that is set there ends with that savepoint anyway.
+    // has_set_read_only makes us undo the read-only mode after the handler, so that we can store the response. The flag
+    // is not needed inside of a savepoint, because a mode that is set there ends with the savepoint.
     request.has_set_read_only |= request.is_in_keyed_handler && request.savepoints.empty() && may_set_read_only(sql);
     for (RequestScope::Savepoint& savepoint : request.savepoints) {
         std::erase_if(savepoint.settings, [&](const auto& setting) { return sets_for_session(sql, setting.first); });
@@ -56,8 +58,9 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
 }
 
 void Transaction::State::guard_commit(const RequestScope& request) {
-    // PostgreSQL refuses to commit a key that is still open. But the handler may have used libpq to roll back and begin
-    // again. Our savepoint is gone then, so this RELEASE fails and prevents the commit.
+    // PostgreSQL refuses to commit a claim that has no stored response, which normally stops a handler's COMMIT. But if
+    // the handler has used libpq to roll back and begin again, the claim is gone, and the COMMIT would succeed. Our
+    // savepoint is gone then too, so this RELEASE fails and prevents the commit.
     if (request.is_in_keyed_handler) {
         queue.push_back({"RELEASE " + savepoint_name(0), {}});
     }

@@ -1,5 +1,5 @@
-// The version of the functions in the database.
-// Asked by keyed_request.cpp.
+// Checks whether our SQL functions in the database are new enough to store headers.
+// Called by keyed_request.cpp.
 #pragma once
 
 #include "idempotency/transaction.hpp"

@@ -26,8 +26,8 @@ constexpr std::string_view take_role_of_service = R"(
 
 }  // namespace
 
-/// Asks the database for the SQL that checks deferred constraints. If the current role finds none, this function asks
-/// again under the service's role, because the handler may have set a role that cannot see our functions.
+/// Asks our SQL functions for the statement that checks deferred constraints. The handler may have set a role that
+/// cannot see those functions. So if they are not found, we look again under the service's role.
 detail::DeferredChecks Transaction::State::find_deferred_checks() {
     const auto first_row = [this](const std::string& sql) {
         queue.push_back({sql, {}});

@@ -18,15 +18,15 @@ namespace {
 /// builds its SQL text would otherwise fill PostgreSQL's memory.
 constexpr std::size_t prepared_statements_max = 256;
 
-/// PostgreSQL closes a connection that sends a longer message.
+/// The largest message that we send, in bytes. PostgreSQL closes a connection that sends more than 1 GB at once.
 constexpr std::size_t message_size_max = (std::size_t{1} << 30) - 1024;
 
 constexpr std::size_t parameters_max = 65'535;
 
 constexpr std::string_view name_prefix = "idempotency_";
 
-/// Makes a connection non-blocking while this object lives, so that we can stop waiting at the deadline. After the
-/// deadline the connection stays non-blocking, because closing it would wait too.
+/// Makes a connection non-blocking while this object lives, so that we can stop waiting at the deadline. A connection
+/// that has missed the deadline must be closed. It stays non-blocking, so that closing it cannot block either.
 class Limited {
 public:
     Limited(PGconn* connection, TimePoint deadline)
@@ -45,7 +45,7 @@ public:
 
     [[nodiscard]] bool is_late() const noexcept { return is_late_; }
 
-    /// Call it before PQgetResult, which would wait beyond the deadline.
+    /// Waits for a result, but only until the deadline. Call this function before PQgetResult, which has no timeout.
     /// @return false after the deadline
     [[nodiscard]] bool wait_for_result() { return deadline_ == no_deadline || wait_while_busy(); }
 
@@ -123,7 +123,8 @@ struct Sent {
     };
 
     Kind kind;
-    const std::string* new_text = nullptr;  ///< the entry that a preparation has added to ConnectionState::prepared
+    /// The SQL text of a newly prepared statement, so that we can erase it from ConnectionState::prepared on failure.
+    const std::string* new_text = nullptr;
 };
 using Expected = std::vector<Sent>;
 
@@ -146,14 +147,15 @@ struct Values {
     }
 };
 
-/// The name of a prepared statement, which contains a hash of its text. So behind a pooler that shares sessions without
-/// our knowledge, our name can never run a different statement that somebody else has prepared.
+/// Returns the name for a prepared statement. The name contains a hash of the SQL, because a pooler may share our
+/// session with other clients. If one of them has prepared a statement of the same name, it has the same SQL.
 std::string name_of(const std::string& sql, unsigned number) {
     const std::string_view parts[] = {sql};
     return std::string(name_prefix) + derived_key(parts).to_string() + '_' + std::to_string(number);
 }
 
-/// Sends the statements, and prepares those that are new, if their Author allows it.
+/// Sends the statements, and prepares those that are new if the connection uses prepared statements. The application's
+/// own SQL is prepared only with ConnectionState::prepares_for_application.
 /// @return nothing if libpq could not send them
 std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& statements) {
     ConnectionState& state = state_of(connection);
@@ -194,7 +196,8 @@ std::optional<Expected> send(PGconn* connection, const std::vector<Statement>& s
             return std::nullopt;
         }
     }
-    // The synchronisation point, where a transaction without BEGIN can still fail.
+    // Expect one more reply, for the pipeline's Sync message. Without BEGIN, PostgreSQL commits at the Sync, so that
+    // reply can be an error too.
     expected.push_back({Sent::Kind::statement});
     return PQpipelineSync(connection) == 1 ? std::optional(std::move(expected)) : std::nullopt;
 }

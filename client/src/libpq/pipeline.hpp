@@ -39,9 +39,9 @@ struct Statement {
 /// @throws Error if the statement has more than 65,535 parameters, is larger than 1 GB, or contains a NUL byte
 void check_statement(const Statement& statement);
 
-/// Waits for ReadyForQuery, the message with which PostgreSQL ends its reply to a statement that the application sent
-/// through libpq. Applications can leave that message unread, because their next PQexec would read it. If a result is
-/// still unread, this function leaves the result alone, and the connection stays busy.
+/// Waits for ReadyForQuery, the message that ends PostgreSQL's reply to a statement that the application sent through
+/// libpq. An application can stop reading after the last result, but libpq counts the connection as busy until this
+/// message is read. If the application has left a result unread too, the function returns without taking that result.
 void read_end_of_reply(PGconn* connection, TimePoint deadline);
 
 /// @throws Error 55006 if the application is not done with a statement of its own

@@ -14,7 +14,7 @@ ConnectionState& session_of(const Transaction& transaction) noexcept {
 }
 
 /// Releases the session's advisory locks, because after an error the handler's own unlock statement fails or is
-/// refused. The next request would wait for that lock forever.
+/// refused. Otherwise the next request that needs one of these locks would wait forever.
 void release_locks_after_error(const TransactionAccess::State& state) noexcept {
     const ConnectionState& session = *state.session;
     const bool has_failed = state.is_expected || !session.last_error.empty();
@@ -89,8 +89,8 @@ void RequestTransaction::enter_handler(bool holds_key, std::vector<std::function
         session_of(transaction_).request->is_in_keyed_handler = holds_key;
         session_of(transaction_).request->hooks = &hooks;
     }
-    // With the application's own pool, a handler can reach the connection without us, so BEGIN and SAVEPOINT cannot
-    // wait for the handler's first statement.
+    // BEGIN and SAVEPOINT normally stay queued until the handler's first statement. With the application's own pool,
+    // the handler can use the connection directly and bypass that queue, so send them now.
     if (dynamic_cast<const Pool*>(&source_) == nullptr) {
         TransactionAccess::state(transaction_)->flush_queue();
     }
@@ -109,7 +109,8 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
     seen.has_statement = activity() != activity_before_;
     seen.failure = transaction_.failure();
     if (!session.last_error.empty()) {
-        // Report only the last error. To get past an earlier one, the handler must have rolled back to a savepoint.
+        // Report only the last error. An error aborts the transaction, so the handler got past any earlier error by
+        // rolling back to a savepoint. We treat such an error as handled.
         seen.sqlstates = {session.last_error};
     }
     if (request.holds_key && is_final_error(status)) {

@@ -22,7 +22,8 @@ void Transaction::State::open_savepoint(const std::shared_ptr<RequestScope>& req
     level = request->savepoints.size() + 1;
     deadline = std::min(deadline, outermost.deadline);
     is_expected = true;
-    // Send the savepoint at once, because the application can go on with libpq and bypass our queue.
+    // add() only queues the SAVEPOINT, and read_settings() sends it. It has to be sent now, because the application can
+    // send its next statement directly through libpq.
     add({"SAVEPOINT " + savepoint_name(level), {}});
     Settings before = read_settings();
     request->savepoints.push_back(
@@ -71,9 +72,9 @@ void Transaction::State::release_savepoint() {
     --level;
 }
 
-/// After a deferred constraint has failed, rolls this inner transaction back, and checks the constraints again.
-/// PostgreSQL checks the rows of the outer transactions too, so the violation may be theirs. If the second check fails,
-/// we cannot know whether the inner transaction could have committed, so the request cannot commit.
+/// Finds out whether a violation of a deferred constraint comes from an outer transaction, whose rows PostgreSQL checks
+/// too. Rolls this inner transaction back, and repeats the check. If the check still fails, an outer transaction has a
+/// violation, and the inner one may have been rejected wrongly. The whole request then cannot commit.
 void Transaction::State::look_for_outer_violation(RequestScope& request, const Statement& check) const {
     const std::vector<Statement> statements{{"ROLLBACK TO " + savepoint_name(level), {}}, check};
     const Reply reply = run_pipeline(connection, statements, deadline);

@@ -1,4 +1,4 @@
-// The stage, which runs the protocol on our own driver for libpq. It decides nothing, and does what an exchange says.
+// Implements the class Stage on libpq. protocol::Exchange makes the decisions for a request, and Stage runs the SQL.
 #include "idempotency/stage.hpp"
 
 #include <utility>
@@ -15,9 +15,9 @@ namespace idempotency {
 namespace {
 
 // idempotency_open overwrites the setting app.principal. If the application has set it in StageOptions::at_begin, we
-// save that value and restore it after the claim, so that the handler sees the same value with and without a key. A
-// value that equals the connection's default counts as not set, so nullif compares the two. set_config with NULL
-// returns that default.
+// save the setting and restore it after the claim, so that the handler sees the same with and without a key. set_config
+// with NULL returns the connection's default. If app.principal equals that default, we save '', which means that there
+// is nothing to restore.
 constexpr std::string_view remember_principal = R"(SELECT pg_catalog.set_config('idempotency_claim.principal',
     coalesce(nullif(pg_catalog.current_setting('app.principal', true), pg_catalog.set_config('app.principal', NULL, true)), ''), true))";
 constexpr std::string_view restore_principal = R"(SELECT pg_catalog.set_config('app.principal', remembered, true)
@@ -49,10 +49,10 @@ http::Response run_statement_in(Context& context, const http::Request& request, 
 
 }  // namespace
 
-/// The transactions of one request, or of one step.
+/// Runs the transactions of one request, or of one step, as protocol::Exchange instructs.
 class Stage::Driver final : public protocol::BlockingDriver {
 public:
-    /// @param context outlives the transaction, since its hooks can have a reference to it
+    /// @param context must outlive the transaction, because hooks run after the commit and can refer to the context
     Driver(const Stage& stage, protocol::Exchange& exchange, std::optional<Context>& context)
         : stage_(stage), exchange_(exchange), context_(context), transaction_(stage.source_) {}
 
@@ -103,7 +103,8 @@ private:
 
     [[nodiscard]] bool keeps_principal() const { return stage_.options_.at_begin && exchange_.is_keyed(); }
 
-    /// Our own statements bypass the public functions of Transaction, which would not prepare them.
+    /// The transaction's internals, through which we send the library's own statements. Transaction's public functions
+    /// would treat them as the application's SQL, which is not prepared by default.
     [[nodiscard]] TransactionAccess::State& state() { return *TransactionAccess::state(transaction_.get()); }
 
     void end() noexcept override { transaction_.give_back(); }
@@ -111,9 +112,8 @@ private:
     void command(protocol::Command command) override {
         state().enqueue({std::move(command.sql), parameters_of(std::move(command.values))});
         if (keeps_principal()) {
-            // idempotency_open has overwritten app.principal, so restore the application's value. protocol::Exchange
-            // always calls for a command() right before the handler or Operation::statement runs, so both see that
-            // value.
+            // idempotency_open has overwritten app.principal, so restore the application's value. This is the right
+            // place, because command() is always called right before the handler or Operation::statement runs.
             state().enqueue({std::string(restore_principal), {}});
         }
     }
@@ -123,7 +123,7 @@ private:
         Statement statement{std::move(query.sql), parameters_of(std::move(query.values), query.ends_with_bytes),
                             Format::binary, author};
         const Rows rows = query.commits ? state().execute_and_commit(std::move(statement))
-                                        // cppcheck-suppress accessMoved ; only one of the two runs
+                                        // cppcheck-suppress accessMoved ; only one branch moves `statement`
                                         : state().execute(std::move(statement));
         return first_row_of(rows);
     }

@@ -39,16 +39,20 @@ struct Transaction::State {
     std::vector<Statement> queue;
     /// How many of the first statements in `queue` do nothing but open the transaction, such as BEGIN.
     std::size_t opening = 0;
-    bool is_expected = false;   ///< a transaction has to be open when the next statement runs
+    /// Whether we believe that a transaction is open. If PostgreSQL then reports none, further statements are refused.
+    bool is_expected = false;
     std::optional<Error> stop;  ///< why nothing can run any more
-    unsigned uses = 0;          ///< how often the application has used the transaction, even without success
-    /// The value of RollbackWatch::losses() when this transaction began. That count grows when code sends BEGIN and
-    /// ROLLBACK inside of an open transaction. PostgreSQL ignores the BEGIN, so the ROLLBACK undoes earlier work too.
+    /// Counts the application's calls of execute(), commit() and the like, including calls that throw. The count shows
+    /// whether a handler has used the transaction.
+    unsigned uses = 0;
+    /// The value of RollbackWatch::losses() when this transaction began. If that count has grown since, work was lost,
+    /// and the transaction must not commit. Work is lost when code sends BEGIN and ROLLBACK inside of an open
+    /// transaction, because PostgreSQL ignores the BEGIN, and the ROLLBACK undoes earlier work too.
     unsigned losses_before = 0;
 
     /// For an inner transaction, the request that it belongs to.
     std::optional<std::weak_ptr<RequestScope>> outer;
-    std::size_t level = 0;       ///< how many savepoints of inner transactions enclose its statements
+    std::size_t level = 0;       ///< the nesting depth of this transaction; 0 for the outermost one
     bool has_savepoint = false;  ///< this is an inner transaction that has not ended
 
     [[nodiscard]] bool is_open() const {
@@ -85,8 +89,8 @@ struct Transaction::State {
     void roll_back_savepoint() noexcept;
 
     // In local_state.cpp.
-    /// Queues a return to the role from before the handler's SET ROLE, because the handler's role may have no
-    /// privileges on the keys.
+    /// Queues a statement that undoes the handler's SET ROLE, because the handler's role may have no privileges on the
+    /// keys.
     void end_role();
     /// Queues a statement that makes the transaction writable again after the handler has made it read-only, because we
     /// still have to store the response.
@@ -94,8 +98,7 @@ struct Transaction::State {
 
 private:
     /// Sends the queued statements, and returns the current role and search_path. A transaction that the handler opens
-    /// is only a savepoint, so it saves these values and restores them at its commit, as a real COMMIT undoes SET
-    /// LOCAL.
+    /// is only a savepoint. We restore these values when it commits, to imitate how a real COMMIT undoes SET LOCAL.
     [[nodiscard]] Settings read_settings();
     /// Returns the statement that checks the deferred constraints and runs the deferred triggers, as COMMIT does.
     /// This function may have to query the database, which also sends the statements that wait in `queue`.
@@ -111,8 +114,9 @@ private:
 
     // In guard.cpp.
     /// guard_request() checks each statement of a handler before it is queued, and refuses it if the transaction that
-    /// held the key has ended. If the statement would commit, release an advisory lock or change the role, we queue a
-    /// statement of our own before it. guard_commit() does that for a commit.
+    /// held the key has ended. Before an advisory unlock, it queues a statement that keeps the lock until our commit.
+    /// Before a change of role, it saves the role. Before a COMMIT, it calls guard_commit(), which queues a statement
+    /// that fails if the handler has rolled back the claim.
     void guard_request(RequestScope& request, const Statement& statement);
     void guard_commit(const RequestScope& request);
 
@@ -123,7 +127,7 @@ private:
     [[noreturn]] void stop_with(const Error& reason);
 };
 
-/// Gives the other parts of the library access to the state of a Transaction.
+/// Transaction's state is private. This friend lets the library's other files reach it without a public accessor.
 struct TransactionAccess {
     using State = Transaction::State;
 
@@ -136,7 +140,9 @@ struct TransactionAccess {
 struct RequestScope {
     /// The savepoint of an inner transaction.
     struct Savepoint {
-        bool has_foreign_work = false;  ///< an outer transaction ran a statement while this savepoint was open
+        /// Whether the handler used an enclosing Transaction object while this savepoint was open. A rollback to the
+        /// savepoint would then undo that object's statements too.
+        bool has_foreign_work = false;
         bool has_set_constraints = false;
         /// The settings to restore when the inner transaction commits, because SET LOCAL ends there.
         TransactionAccess::State::Settings settings;
@@ -154,16 +160,16 @@ struct RequestScope {
     bool has_set_role = false;
     bool has_set_read_only = false;
     bool has_own_rollback = false;  ///< the handler has sent ROLLBACK or ROLLBACK TO with libpq
-    /// The handler's ROLLBACK ended the transaction, so we shut down the socket. Otherwise the handler's next statement
-    /// would commit without the key.
+    /// Whether we have shut down the socket because the handler's ROLLBACK ended the transaction. With the socket left
+    /// open, the handler's next statement would commit without the key.
     bool was_cut = false;
     /// Set if a deferred constraint of an outer transaction did not hold when an inner transaction wanted to commit.
     /// Nothing may commit then.
     std::optional<Error> violation;
     std::vector<std::function<void()>>* hooks = nullptr;  ///< the handler's hooks, while the handler runs
 
-    /// Notes that the transaction at this level runs statements. The savepoints inside of it can then no longer be
-    /// rolled back without losing those statements.
+    /// Notes that the Transaction at nesting depth `level` runs statements, possibly while deeper transactions are
+    /// still open. Their savepoints get has_foreign_work, because rolling back to one would undo these statements too.
     void note_statements_at(std::size_t level) noexcept;
     /// Called when the handler of a keyed request gets a result directly from libpq. If the handler has ended its
     /// transaction, this function cuts the connection.
@@ -174,7 +180,7 @@ struct RequestScope {
 /// you get from a ConnectionSource.
 void make_ready(PGconn* connection, TimePoint deadline);
 
-/// 25P01, for a statement that would run outside of its transaction.
+/// Returns the error (SQLSTATE 25P01) with which we refuse a statement after its transaction has ended.
 [[nodiscard]] Error transaction_has_ended();
 
 }  // namespace idempotency

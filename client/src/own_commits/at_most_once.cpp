@@ -53,8 +53,8 @@ void require_supported(const Operation& operation) {
     }
 }
 
-/// Adapts an operation to a handler that was written without keys. A key is optional by default, and none of our limits
-/// apply to a request without a key.
+/// Adapts an operation to a handler that was written without keys. A key is optional by default, a query string is
+/// allowed, and Operation::body_limit does not apply to a request without a key.
 Operation for_existing_handler(Operation operation, const std::variant<Actor, Problem>& sender,
                                const http::Request& request, std::string_view header) {
     operation.allows_query = true;

@@ -48,8 +48,9 @@ void Background::settle(Exchange exchange, const RunQuery& run_query) {
     const std::scoped_lock lock(mutex_);
     tasks_.remove_if(has_ended);
     try {
-        tasks_.push_back(std::async(std::launch::async, std::move(task)));  // the destructor of this future waits
-    } catch (const std::system_error&) {                                    // the client still has to get its response
+        // Keep the future, because destroying it would block this request until the thread ends.
+        tasks_.push_back(std::async(std::launch::async, std::move(task)));
+    } catch (const std::system_error&) {  // the client still has to get its response
         std::fputs("idempotency: a key stays in progress, because no thread could be started to close it\n", stderr);
     }
 }

@@ -13,7 +13,8 @@
 namespace idempotency::own_commits {
 namespace {
 
-/// A body travels as twice as many hexadecimal digits, and PostgreSQL takes no message above 1 GB.
+/// The largest response body that we store. Hexadecimal encoding doubles it to 512 MB, which is safely below
+/// PostgreSQL's limit of 1 GB for a message.
 constexpr std::size_t longest_body = std::size_t{256} * 1024 * 1024;
 
 const Clock::time_point process_began_at = Clock::now();
@@ -140,9 +141,9 @@ Next Exchange::Machine::opened() {
     if (result.next == "run") {
         return claimed(result.claim.value());
     }
-    // is_unsettled_ means that we may hold the key, because an earlier idempotency_open lost its reply. This reply
-    // normally shows that we do not. But if this call timed out on the key's lock, the earlier call may still commit.
-    // That matters if it also sets the mark, because a retry cannot take over a marked key.
+    // is_unsettled_ means that an earlier idempotency_open lost its reply, and so may have claimed the key. The current
+    // reply normally rules that out. The exception is a timeout on the key's lock, because the earlier call may still
+    // be running. We care only if the earlier call also marks the key, because a retry cannot take over a marked key.
     is_unsettled_ = is_unsettled_ && marks_with_claim_ && store::has_waited_in_vain(result);
     if (in_background_until_) {
         return is_unsettled_ && may_try_again() ? try_again("", &Machine::open) : respond({});
@@ -174,7 +175,8 @@ Next Exchange::Machine::claimed(const std::string& claim) {
     if (marks_with_claim_) {
         attempt_->note_mark();
     }
-    if (in_background_until_) {  // the client has got a 503, so the key has to be free for its retry
+    // In the background thread, the client has already got a 503. Free the key for the client's retry.
+    if (in_background_until_) {
         outcome_ = {.response = {503, {}, {}}, .has_run = !marks_with_claim_};
         return close();
     }
@@ -281,9 +283,9 @@ Next Exchange::Machine::closed() {
     return respond(std::move(outcome_.response));
 }
 
-/// Whether the handler has failed with a 5xx after its key was marked, so that the outcome is unknown.
-/// idempotency_close then replies "send". If PostgreSQL has lost the mark, the reply is "watch" instead, so we also
-/// check our own note that the mark was committed.
+/// Whether the handler has failed with a 5xx after its key was marked, so that the outcome is unknown. For a marked
+/// key, idempotency_close replies "send". It replies "watch" if PostgreSQL has lost the mark, so we also check
+/// Attempt::Notes::has_mark, which records in this process that the mark was committed.
 bool Exchange::Machine::has_failed_after_mark(const store::Result& closed) const {
     const int status = outcome_.response.status;
     const bool frees_key = !outcome_.has_run || store::is_temporary(operation_, status);
@@ -319,7 +321,8 @@ void Exchange::Machine::warn_of_stored_error() const {
                " setting bookkeeping_tables, so that retries run.");
 }
 
-/// Sends a response of idempotency_open or idempotency_close: a replay, or a problem with the key.
+/// Responds with what idempotency_open or idempotency_close has returned, in place of a response from the handler. That
+/// is a refusal or, despite this function's name, a replay.
 Next Exchange::Machine::refuse(http::Response response) {
     call_.report_refusal(response, Clock::now() - started_at_);
     return respond(std::move(response));

@@ -36,7 +36,7 @@ private:
     enum class Hooks {
         dropped,
         due,
-        in_doubt,  ///< the key was not closed, so a retry may run the hooks
+        in_doubt,  ///< skipped and logged: the key was not closed, so a retry may repeat the handler and its hooks
     };
 
     /// The member function that takes the result of an instruction. then() sets it, and done() calls it.
@@ -76,7 +76,7 @@ private:
         bool is_secret = false;
         bool has_hooks = false;   ///< the handler has added hooks, and its status is below 400
         bool is_storable = true;  ///< if false, idempotency_close gets only the status
-        bool has_run = true;      ///< if false, the key becomes free, even if it has a mark
+        bool has_run = true;      ///< whether the handler has run; if not, the key is freed even if it has a mark
     };
 
     const Operation operation_;  ///< a copy, since the exchange can outlive its request
@@ -86,7 +86,7 @@ private:
     Values row_;  ///< the result of the last Query
     std::shared_ptr<const store::Installation> installation_;
     Clock::time_point started_at_ = Clock::now();
-    int tries_ = 1;  ///< the tries in this phase
+    int tries_ = 1;  ///< how often we have tried this phase's statement, which is repeated after an error
     int waits_ = 0;  ///< how often we have waited for another attempt with this key
     bool has_added_principal_ = false;
     bool marks_with_claim_ = false;  ///< we pass "mark_first" to idempotency_open
@@ -100,7 +100,8 @@ private:
     bool is_replaced_ = false;      ///< a retry has taken the key over, so there is nothing to mark
     bool can_report_mark_ = false;  ///< idempotency_close knows the member `marked`
 
-    bool is_unsettled_ = false;                             ///< this attempt may hold the key
+    /// Whether the key is possibly still claimed by this attempt, so that it has yet to be closed.
+    bool is_unsettled_ = false;
     std::optional<Clock::time_point> in_background_until_;  ///< when to give up; set by resume()
 };
 

@@ -1,4 +1,5 @@
-// The settings whose SET LOCAL ends with a transaction of the handler.
+// Helps to undo SET LOCAL for the settings in libpqxx::Options::local_settings when a handler's transaction commits. In
+// a keyed request that transaction is only a savepoint, so PostgreSQL would keep the values.
 // Used by the driver for libpqxx. It is not part of the interface.
 #pragma once
 
@@ -16,7 +17,7 @@ public:
 
     [[nodiscard]] const std::vector<std::string>& names() const noexcept { return names_; }
 
-    /// The SQL columns that read the values of the settings, each with a comma in front.
+    /// A fragment to append to a SELECT list: ", current_setting(...)" for each of the settings.
     [[nodiscard]] const std::string& columns() const noexcept { return columns_; }
 
 private:
@@ -24,9 +25,9 @@ private:
     std::string columns_;
 };
 
-/// Notices a handler that relies on a plain SET to outlast its libpqxx::Work, which is a savepoint in a keyed request.
-/// Work::commit undoes SET as well as SET LOCAL, because we cannot tell their values apart. If a handler runs SET,
-/// Work::commit, a write and then RESET, the RESET shows that it expected the setting to apply to the write.
+/// Detects a handler that expects a plain SET to outlast its transaction (libpqxx::Work). In a keyed request, Work is a
+/// savepoint, and its commit() imitates the end of SET LOCAL by restoring the old values. That undoes a plain SET too.
+/// So after SET, commit(), a write and RESET, the write has run without the setting, and the driver fails the request.
 class PlainSetCheck {
 public:
     void see_undo(std::string_view name) noexcept {
@@ -37,8 +38,8 @@ public:
     void see_set() noexcept { ++sets_; }
     void see_write() noexcept { has_write_ |= can_change_rows_; }
 
-    /// Call it when the handler runs RESET. True means that Work::commit has already undone every SET, and that the
-    /// handler has written since, although it still expected its setting to apply.
+    /// Whether the handler has written after libpqxx::Work::commit undid all of its SETs (see the class comment). Call
+    /// this function when the handler runs RESET, because a RESET shows that the handler thought a SET still applied.
     [[nodiscard]] bool was_undone_too_early() const noexcept { return has_write_ && sets_ == undone_; }
 
 private:

@@ -20,8 +20,8 @@ public:
     /// Registers the calling thread in a RequestThreads for as long as the Entry lives.
     class Entry {
     public:
-        /// @param variable the caller's copy of the thread_local current_scope. The Entry stores its address in
-        /// `threads`, where a shared library with a separate copy of current_scope can find it.
+        /// @param variable the thread_local current_scope that the caller sees. A shared library can have a separate
+        /// current_scope, so the Entry stores the address of `variable` in `threads` for that library to find.
         Entry(RequestThreads& threads, Scope*& variable);
         Entry(const Entry&) = delete;
         Entry& operator=(const Entry&) = delete;

@@ -11,7 +11,7 @@ namespace idempotency::on_drogon {
 
 enum class Effect {
     none,  ///< the statement only sets or shows something
-    /// The statement can run inside of a transaction, and PostgreSQL can tell afterwards whether it has written.
+    /// We can safely wrap the statement in a transaction, and then ask PostgreSQL whether the statement has written.
     visible,
     unknown,
 };
