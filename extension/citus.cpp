@@ -83,8 +83,9 @@ bool has_written_in_savepoint(CommandId since) {
 }
 
 KeyLock::KeyLock(const Uuid& principal_id, const Uuid& key) {
-    // All sessions share the memory for locks, and a bulk import can claim any number of keys in one transaction. So
-    // further keys get no lock, which is safe because the primary key still decides.
+    // All sessions share the memory for locks, and a bulk import can claim any number of keys in one transaction. So a
+    // transaction locks at most max_locks_per_transaction / 2 keys. A claim without the lock is safe, because the
+    // primary key of idempotency_keys still lets only one request claim a key.
     if (key_locks >= max_locks_per_xact / 2) {
         return;
     }

@@ -12,7 +12,7 @@ namespace {
 constexpr int tries_max = 100;
 
 /// Whether the database has the functions of sql/labels.sql, which came with version 1.4. Until ALTER EXTENSION has
-/// added them, no row has a label. Needs a connection to SPI.
+/// added them, no row has a label (a prefix such as "(draft) " in the column action). Needs a connection to SPI.
 bool has_functions() { return has_sql_of("1.4"); }
 
 bool is_of_other_kind(const char* schema, const Uuid& principal_id, const Uuid& key, std::optional<Datum> action,
@@ -49,9 +49,9 @@ Taken take_draft(const char* schema, const Request& request) {
 }  // namespace
 
 bool could_be_step(const Uuid& key, std::string_view given) {
-    // A client could compute the key of a step, a UUID of version 8, and send it as its own key. The key format "text"
-    // yields version 8 too, but as a hash of the header, which the client cannot aim at a step's key. To exclude such
-    // hashes, we require that the UUID itself occurs in the header.
+    // The key of a step is a UUID of version 8, which a client could compute and send as its own key. The key format
+    // "text" also yields version 8, by hashing the header, but a client cannot make that hash equal a step's key. So we
+    // return true only if the header contains the UUID literally.
     return key.version() == 8 && strcasestr(std::string(given).c_str(), key.to_string().c_str()) != nullptr;
 }
 

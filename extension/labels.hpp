@@ -1,5 +1,5 @@
-// Labels, which are prefixes of the column action in idempotency_keys. "(header) " says that a client chose the key, so
-// that a client that sends the key of a step is not taken for that step. "(draft) " is on the response to a form's
+// Labels, which are prefixes of the column action in idempotency_keys. "(header) " says that a client chose the row's
+// key, so that a step with the same key does not mistake the row for its own. "(draft) " is on the response to a form's
 // preview or autosave, which a later request of that form may replace.
 // sql/labels.sql has the rules. Used by request.cpp, open.cpp and close.cpp.
 #pragma once
@@ -12,17 +12,19 @@
 
 namespace idempotency::labels {
 
-/// Whether a client's key could be the key of a step: it is a UUID of version 8, as the keys of steps are, and the
-/// client has sent that UUID itself rather than a text that was hashed.
+/// Whether a client's key could be the key of a step, which is always a UUID of version 8. The key must also occur
+/// literally in `given`, which rules out the UUIDs that the key format "text" makes by hashing the header.
 /// @param given the value of the header Idempotency-Key, or of the form's hidden field
 [[nodiscard]] bool could_be_step(const Uuid& key, std::string_view given);
 
-/// Puts the label "(header) " before the action, for a key for which could_be_step() is true.
+/// Puts the label "(header) " before a request's action, to record that the row belongs to a client's key and not to a
+/// step. Callers add the label only if could_be_step() is true for the request's key.
 /// @param action a Datum of the type text, as is the result
 [[nodiscard]] Datum action_of_header(Datum action);
 
 /// Whether the row that is stored under a client's key belongs to a step.
-/// @param action the request's action, without a prefix such as "(header) ", or nullopt if the caller does not know it
+/// @param action the request's action as the library passed it, before action_of_header() adds its label, or nullopt if
+///   the caller does not know the action
 [[nodiscard]] bool header_has_found_step(const char* schema, const Uuid& principal_id, const Uuid& key,
                                          std::optional<Datum> action);
 

@@ -31,9 +31,9 @@ bool wrote_only_bookkeeping_tables(const char* schema) {
 
 bool is_on_workers(const OwnedTable& table) { return citus::is_installed() && citus::manages(table.id); }
 
-/// The role that writes the mark, which is usually the owner of idempotency_keys. With Citus it is the current role, if
-/// that role has the privileges, because Citus opens a separate connection to a worker for each role, and lets only one
-/// of those connections write to the same shards.
+/// The role as which we write the mark. Usually we use the owner of idempotency_keys. Citus, however, opens a separate
+/// connection to a worker for each role, and lets only one of them write to the same shards. The handler may already
+/// have written there, so with Citus we stay in the current role if it has the privileges.
 Oid role_for(const OwnedTable& table) {
     if (!is_on_workers(table)) {
         return table.owner;
@@ -89,9 +89,9 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
         "UPDATE %s.idempotency_keys SET response_status = 101"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
         " RETURNING CASE WHEN response_body ? 'first_status' THEN response_body ->> 'keep_until' END");
-    // A handler can still write after its attempt has ended, when the unmarked row is about to expire. The mark then
-    // extends the row's life to keep_until, the time until which we keep an unknown outcome. That takes a second
-    // statement, because Citus cannot cast a column to a timestamp within an UPDATE.
+    // If an attempt ends without a mark or a stored response, its row stays for takeover_after at most. If the handler
+    // still writes in that time, we extend the row's life to keep_until, the time until which we keep an unknown
+    // outcome. first_mark cannot do that itself, because Citus cannot cast a column to a timestamp in an UPDATE.
     static pg::Statement prolong(
         "UPDATE %s.idempotency_keys SET expires_at = $3::timestamptz WHERE principal_id = $1 AND key = $2");
     static pg::Statement earlier_mark(
@@ -101,7 +101,8 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
     const pg::Spi spi;
     const pg::AsOwner as_owner(role_for(table), SECURITY_NOFORCE_RLS);
     const pg::LocalSettings settings;
-    // A scan of a small table would make SERIALIZABLE transactions conflict with the requests of other keys.
+    // While idempotency_keys is small, the planner prefers a sequential scan. Such a scan reads every key, so it would
+    // make a SERIALIZABLE transaction conflict with the requests of other keys.
     settings.set("enable_seqscan", "off");
     // If the handler has deleted its principal in a transaction that is still open, that transaction locks the key's
     // row while the handler waits for this mark. PostgreSQL cannot detect such a deadlock, so we limit the wait.

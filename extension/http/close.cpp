@@ -75,7 +75,9 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
         given.location = claim.string("location").value_or("");
     }
     if (given.is_secret) {
-        given.headers->clear();  // the library passes only placeholders for a secret, and keeps the real headers
+        // A header can contain the secret, so the library passes at most an empty Location, to show a redirect.
+        // We drop that placeholder. The library itself sends the real headers to the client.
+        given.headers->clear();
     } else {
         add_body(given, arguments);
     }
@@ -83,8 +85,9 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
 }
 
 /// Makes the current savepoint read-only, because a write after idempotency_close would commit although the stored
-/// response does not reflect it. The restriction ends with the savepoint, so deferred triggers can still write at
-/// COMMIT. Outside of a savepoint it would break those triggers, so this function then does nothing.
+/// response does not reflect it. Read-only mode ends with the savepoint, so deferred triggers can still write at
+/// COMMIT. Without a savepoint this function does nothing, because read-only mode would last into COMMIT and make those
+/// triggers fail.
 void forbid_writes() {
     if (IsSubTransaction()) {
         pg::call([] {
@@ -224,8 +227,8 @@ private:
     /// Raises an error if the handler has had an effect and then responds with a 3xx that is not a success, such as a
     /// 307. The effect would be rolled back, although the client may follow the redirect and see a success.
     void require_no_effect(int status) const {
-        // The member has_effect normally means that the handler has added a hook. In a request with steps it can just
-        // mean that a step has run. That is harmless, because a step has committed already and survives the rollback.
+        // A hook would be lost when this response rolls the transaction back, but a step has already committed. The
+        // library sets has_effect for either, so we take it to mean a hook only in a request without steps.
         const bool has_hook = response_.boolean("has_effect") && !claim_.boolean("has_steps");
         const bool is_not_modified = status == 304 && !is_undone_ && effect::has_changed_nothing(started_);
         if (has_hook || (!is_not_modified && has_written())) {

@@ -14,7 +14,8 @@ namespace {
 /// including those in functions and triggers.
 bool has_run_command(const StartedRow& started) {
     const CommandId next_command = pg::call([] {
-        // The statement that calls us may itself have written, which the counter shows only after an increment.
+        // The statement that calls us may itself have written. PostgreSQL's command counter includes that write only
+        // after CommandCounterIncrement().
         CommandCounterIncrement();
         return GetCurrentCommandId(false);
     });

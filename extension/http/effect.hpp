@@ -1,4 +1,4 @@
-// Finds out whether a handler has had an effect, a write or a notification, since its key was claimed.
+// Finds out whether a handler has had an effect since its key was claimed. An effect is a write or a NOTIFY.
 // An HTML page or a redirect is stored only after an effect, and otherwise leaves the key free.
 // Used by end_request.cpp and close.cpp.
 #pragma once

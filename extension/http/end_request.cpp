@@ -41,9 +41,9 @@ struct Parsed {
     bool is_kept_as_sent = false;
 };
 
-/// Builds the Response to store: the status, the resource id, and the body as jsonb if it is JSON. Of a body that is
-/// too long for jsonb, the Response gets only the outermost level, from which we read members such as "id".
-/// is_kept_as_sent then tells the caller to store the handler's original text.
+/// Builds the Response to store: the status, the resource id, and the body as jsonb if it is JSON. If the body is too
+/// long for jsonb, we convert only its top-level members, to read "id" and the like. is_kept_as_sent then tells the
+/// caller to store the handler's original text.
 /// @param needs_json whether a body that is not JSON raises an error
 Parsed parse(const HandlerResponse& given, bool needs_json) {
     Parsed parsed{{static_cast<std::int16_t>(given.status), {}, given.resource_id}};
@@ -68,8 +68,8 @@ Parsed parse(const HandlerResponse& given, bool needs_json) {
     return parsed;
 }
 
-/// The headers to send. is_plain is true if a replay can derive all of them from the status, resource id and JSON body,
-/// so that they need not be stored.
+/// The headers to send. is_plain is true if the headers need not be stored, because a replay can derive every header
+/// from the status, resource id and JSON body.
 struct Sent {
     std::string headers;
     bool is_plain;

@@ -42,11 +42,11 @@ struct Problem {
     std::string_view code;
     std::string_view detail;
     std::string_view members = {};  ///< further members of the problem document, as JSON without the braces
-    std::string_view headers = {};  ///< headers besides Content-Type, in the same form
+    std::string_view headers = {};  ///< headers besides Content-Type, as JSON members without the braces
 };
 
-/// The HTTP response for a problem.
-/// @param correlation_id the request's correlation id, or empty
+/// Renders a problem as application/problem+json. The member "type" comes from the setting idempotency.error_url.
+/// @param correlation_id becomes the member "correlation_id", unless it is empty
 [[nodiscard]] HttpResponse response_of(const Problem& problem, std::string_view correlation_id);
 
 /// The headers that the handler of a request set, by their names.
@@ -79,9 +79,10 @@ using Headers = std::map<std::string, std::string, std::less<>>;
 /// Converts a Datum of the type jsonb to one of the type text.
 [[nodiscard]] Datum text_of(Datum body);
 
-/// Whether a response can be stored as plain JSON, without its headers. That is so if its body is JSON or empty, and a
-/// replay would derive each of the handler's headers anyway.
-/// @param ours the headers that headers_of() derives from the response, as a JSON object
+/// Whether a response can be stored as plain JSON, without its headers. The body must be JSON or empty. Each header
+/// that the handler has set must be one that a replay derives anyway from the status, resource id and body.
+/// @param given the headers that the handler has set
+/// @param ours the headers that a replay would derive with headers_of(), as a JSON object
 [[nodiscard]] bool is_plain(const Response& response, std::string_view body, const Headers& given,
                             std::string_view ours);
 

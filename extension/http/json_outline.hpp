@@ -8,8 +8,8 @@
 
 namespace idempotency {
 
-/// The size of the largest JSON text that we convert to jsonb, because PostgreSQL needs 40 times as much memory for the
-/// conversion. sql/portable/end_request.sql has the same limit.
+/// The size in bytes of the largest JSON text that we convert to jsonb. We need a limit because the conversion takes 40
+/// times as much memory as the text. sql/portable/end_request.sql has the same limit.
 inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
 
 /// The index of the quote that ends a JSON string, or an index past the end of the text if there is none.
@@ -33,8 +33,8 @@ inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
     return number;
 }
 
-/// Whether a JSON text is longer than jsonb_ceiling. jsonb prints a number such as 1e5000 with all its zeros, so each
-/// exponent of 100 or more counts as that many bytes.
+/// Whether a JSON text exceeds jsonb_ceiling once its large exponents are written out. jsonb prints 1e5000 with all its
+/// zeros, so that number adds 5000 bytes to the size of the text. Exponents below 100 add nothing.
 [[nodiscard]] inline bool is_too_large_for_jsonb(std::string_view json) {
     std::size_t size = json.size();
     for (std::size_t at = 0; at < json.size() && size <= jsonb_ceiling; ++at) {

@@ -221,7 +221,7 @@ private:
         return true;
     }
 
-    /// @return the number in an escape such as \u00e9, or 0
+    /// @return the number in an escape such as \u00e9, or 0 if the input does not continue with such an escape
     pg_wchar code_unit() noexcept {
         constexpr int size = 6;
         std::uint16_t code = 0;

@@ -25,8 +25,8 @@ std::string text_in(int column) {
     return pg::call([&] { return TextDatumGetCString(value); });
 }
 
-/// Classifies a response for the argument `kind` of idempotency_end_attempt, by what the mode "one transaction" would
-/// do with it. sql/own_commits.sql explains the four values.
+/// Classifies a response for the argument `kind` of idempotency_end_attempt. If the handler had no effect, the kind
+/// decides whether the response is stored. sql/own_commits.sql explains the four values.
 std::string kind_of(const HandlerResponse& given) {
     if (given.succeeds()) {
         return given.is_redirect || given.is_page() ? "page" : "success";

@@ -10,12 +10,13 @@
 namespace idempotency {
 namespace {
 
-/// Whether a foreign key is only a copy. If the referenced table is partitioned, PostgreSQL copies the foreign key for
-/// each partition. May raise a server error.
+/// Whether a constraint is a copy of another foreign key. PostgreSQL makes such a copy for each partition of the
+/// referenced table. May raise a server error.
 bool is_for_a_partition(Oid constraint) {
     const HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
     if (!HeapTupleIsValid(row)) {
-        // The foreign key has vanished just now. That happens to a partition's copy when the partition is detached.
+        // The constraint has just been dropped, as happens to a copy of the foreign key when its partition is detached.
+        // We return true so that the caller skips the constraint.
         return true;
     }
     const bool has_parent = OidIsValid(reinterpret_cast<Form_pg_constraint>(GETSTRUCT(row))->conparentid);

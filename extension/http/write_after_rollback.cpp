@@ -19,8 +19,8 @@ MemoryContextCallback end_of_message{};
 void on_end_of_message(void*) {
     end_of_message.func = nullptr;
     // If a transaction block is open now, it began after the handler's ROLLBACK and can commit in a later message, so
-    // we keep watching. The exception is a block that has failed outside of any savepoint: it cannot commit, and we
-    // have already had its XACT_EVENT_ABORT.
+    // we go on refusing to commit writes. The exception is a block that has failed outside of any savepoint: it cannot
+    // commit, and we have already had its XACT_EVENT_ABORT.
     const bool may_commit_later = IsTransactionBlock() && (IsTransactionState() || IsSubTransaction());
     if (state == State::rolled_back && !may_commit_later) {
         state = State::no_handler;
@@ -79,8 +79,9 @@ void on_transaction_event(XactEvent event, void*) {
 void watch_transactions() { RegisterXactCallback(on_transaction_event, nullptr); }
 
 void expect_handler(bool runs) noexcept {
-    // We watch only a client's transaction block, because a procedure has no transaction block, and a background worker
-    // receives no messages.
+    // After a handler's ROLLBACK, we refuse to commit writes until the client's query message ends. That applies only
+    // between a client's BEGIN and COMMIT, so not to a procedure that ends its own transactions. Nor does it apply to a
+    // background worker, which has no query message whose end would lift the refusal.
     state = runs && IsTransactionBlock() && MessageContext != nullptr ? State::in_handler : State::no_handler;
 }
 

@@ -8,9 +8,9 @@ namespace idempotency::write_after_rollback {
 /// Starts to listen to PostgreSQL's transaction events. Called by _PG_init.
 void watch_transactions();
 
-/// Records whether a handler runs in this transaction from now on. It also allows writes to commit again, if we were
-/// refusing them after a handler's ROLLBACK. That is safe because the callers are idempotency_open and
-/// idempotency_close, which only the library calls, so the handler's SQL has ended.
+/// Records whether a handler runs in this transaction from now on. If we were refusing writes after a handler's
+/// ROLLBACK, this call ends the refusal. That is safe because the call comes from idempotency_open or
+/// idempotency_close, and the library sends those only when no SQL of a handler is running.
 void expect_handler(bool runs) noexcept;
 
 }  // namespace idempotency::write_after_rollback
