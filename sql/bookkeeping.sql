@@ -25,7 +25,8 @@ BEGIN
     RETURN false; -- a write on a Citus worker takes its locks on that worker
   END IF;
 
-  -- to_regclass would raise an error for a schema that the role of the handler cannot use.
+  -- We look up the listed tables in the catalogs by hand, because to_regclass would raise an error
+  -- for a schema that the role of the handler cannot use.
   listed := ARRAY(
     SELECT (
       SELECT c.oid

@@ -2,7 +2,8 @@
 -- member "cookies" of the stored response, and not among its headers, so only a library that passes
 -- replay_cookies gets them.
 --
--- Both installations call these functions, with the privileges of their own caller.
+-- The extension and the SQL-only installation share these functions, which run with the privileges
+-- of the calling role.
 
 CREATE FUNCTION @extschema@.idempotency_store_cookies(
   keys regclass, principal uuid, id uuid, headers json, response jsonb)

@@ -2,9 +2,10 @@
 -- savepoint does not check them, and SET CONSTRAINTS ALL cannot be taken back, so we check the
 -- constraints of the written tables by name. Both installations have these functions.
 --
--- In the extension, idempotency_check_deferred calls idempotency_check_by_name only if some
--- deferrable constraint is not INITIALLY DEFERRED, and is otherwise nearly free. A database without
--- any deferrable constraint gets no check at all.
+-- idempotency_check_deferred is the entry point, and idempotency_check_by_name is the check by
+-- name. The extension has two shortcuts (see extension/deferred.cpp). If no constraint is
+-- deferrable, it checks nothing. If all deferrable constraints are INITIALLY DEFERRED, it sets ALL
+-- to IMMEDIATE and back to DEFERRED, which restores their modes and is nearly free.
 
 -- This procedure has no SET clause, because the application's triggers need the handler's settings.
 -- It calls no other function of pg_idempotency, because a role without privileges on our schema
@@ -48,8 +49,8 @@ BEGIN
     END IF;
     EXIT WHEN cardinality(tables) = 0;
 
-    -- The plans of the next two queries are kept for the session, so they have to use indexes even
-    -- while the catalogs are small.
+    -- Force the next two queries to use indexes. Their plans are kept for the session, and a
+    -- sequential scan that suits small catalogs would become slow when the catalogs grow.
     PERFORM set_config('enable_seqscan', 'off', true),
       set_config('plan_cache_mode', 'force_generic_plan', true);
     -- An INSERT cannot break a foreign key that refers to its table, so triggers that do not fire
@@ -67,9 +68,10 @@ BEGIN
     EXIT WHEN cardinality(due) = 0;
     checked := checked || due;
 
-    -- In SET CONSTRAINTS, a name stands for all constraints of that name in its schema, and for
-    -- those of the partitions. So we look for the topmost constraint, which also checks a row that
-    -- moves to another partition.
+    -- A partition's constraint has a parent constraint on the partitioned table. We follow the
+    -- parents to the top, because only the topmost constraint covers a row that moves to another
+    -- partition. In SET CONSTRAINTS, a name stands for all constraints of that name in its schema,
+    -- and for their children on partitions.
     WITH RECURSIVE upwards AS (
       SELECT c.*
       FROM unnest(due) AS own (oid), LATERAL (

@@ -25,8 +25,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
 'Internal: whether the table of keys would refuse a key of this principal.';
 
 -- Raises an error if a retry could run the handler again after the handler has deleted its own
--- principal. claim is the value that idempotency_open has returned, or null if the caller does not
--- get that value, as with idempotency_complete.
+-- principal. claim is the result of idempotency_open. It is null if we are called from a function
+-- that has no such argument, such as idempotency_complete.
 CREATE FUNCTION @extschema@.idempotency_require_no_retry(
   home regnamespace, principal uuid, claim jsonb)
 RETURNS void

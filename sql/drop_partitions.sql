@@ -51,8 +51,10 @@ BEGIN
     SET LOCAL lock_timeout = '50ms';
     FOREACH partition IN ARRAY unused LOOP
       EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', partition);
+      -- Check again under the lock. A key goes to the partition of the time in its UUID, so a retry
+      -- with an old key may have just added a row.
       EXECUTE format('SELECT EXISTS (SELECT FROM %s)', partition)
-      INTO found_keys; -- a late retry may have added a key
+      INTO found_keys;
       -- A key that the caller's snapshot does not see still shows in the size of the partition.
       IF NOT found_keys AND pg_relation_size(partition) = 0 THEN
         EXECUTE format('DROP TABLE %s', partition);
@@ -60,9 +62,9 @@ BEGIN
     END LOOP;
   EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
     NULL;
-      -- We did not get the lock, so nothing is dropped. If we waited for it, the note that we put
-      -- on the newest empty partition stays. Later cleanups do not wait for the lock as long as
-      -- they find that note on one of the four newest empty partitions.
+      -- We could not lock the table of keys or a partition, so nothing is dropped. If we waited,
+      -- the COMMENT ON the newest empty partition stays, and records that the wait failed. Later
+      -- cleanups do not wait while one of the four newest empty partitions has that comment.
   END;
 EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
   NULL; -- another cleanup is at work

@@ -5,7 +5,8 @@
 --   (draft)    the response to a preview or an autosave, which does not spend the key of its form
 --   (settled)  the response that an operator has given to a request whose outcome was unknown
 --
--- Both installations call these functions, with the privileges of their own caller.
+-- The extension and the SQL-only installation share these functions, which run with the privileges
+-- of the calling role.
 
 CREATE FUNCTION @extschema@.idempotency_is_of_other_kind(
   keys regclass, principal uuid, id uuid, action text, is_step boolean)
@@ -23,26 +24,27 @@ BEGIN
   INTO stored, fingerprint
   USING principal, id;
 
-  -- The caller is a step, so the stored row belongs to a client's key if its action begins with a
-  -- label such as "(header) ". The rest of the action proves nothing, because the C++ library of
-  -- 1.2 stored the request's own action in the row of a step.
+  -- We are called for a step. A client can compute a step's key and send it as its own key, so the
+  -- stored row may be a client's. Such a row has a label, such as "(header) ", before its action.
+  -- We cannot tell by comparing actions, because the C++ library of 1.2 gave a step the same action
+  -- as its request.
   IF is_step THEN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
-  -- The caller has a key from a header. Is one of the two, the caller or the stored row, a step of
-  -- the other? A step's action is the request's action, a space and the step's name (except in the
-  -- C++ library of 1.2), so we test whether one action extends the other. We test both ways,
-  -- because in libraries of 1.2 a step calls us as if its key came from a header.
+  -- We are called for a key from a header. The stored row is a step if its action extends the given
+  -- action: "POST /orders charge" is the step "charge" of "POST /orders". (The C++ library of 1.2
+  -- did not append the step's name.) We also test the reverse, because libraries of 1.2 pass the
+  -- key of a step as if it came from a header.
   IF action IS NOT NULL THEN
     RETURN (starts_with(stored, action || ' ')
       OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
   END IF;
 
-  -- We have to decide whether the stored row is a step without knowing the caller's action, which
-  -- idempotency_find_request does not pass. The row is a step if its parent request exists: a row
-  -- with the same fingerprint, whose action is the beginning of the stored action. An action with a
-  -- prefix such as "(header) ", or without a space, never belongs to a step.
+  -- idempotency_find_request passes no action that we could compare with the stored action. A
+  -- step's action is its request's action, a space and the step's name. So the stored row is a step
+  -- if another row has the same fingerprint, and an action that begins the stored action. An action
+  -- without a space, or with a label such as "(header) ", is never that of a step.
   IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
     RETURN false;
   END IF;
@@ -88,7 +90,8 @@ BEGIN
   INTO taken
   USING principal, id, fingerprint;
   IF taken.action IS NOT NULL THEN
-    -- The body goes into the draft as a string, so that the JSON null differs from no body.
+    -- The body goes into the draft as a string. Otherwise a body that is the JSON value null and a
+    -- missing body (SQL NULL) would look the same.
     draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
       'response_status', taken.response_status, 'response_body', taken.response_body::text,
       'resource_id', taken.resource_id, 'created_at', taken.created_at,
@@ -108,8 +111,9 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- A request without an effect, such as a validation, can come between the two clicks of a double
-  -- click. The second click has to replay, so we bring back the draft that this request replaced.
+  -- The current request had no effect, so we bring back the draft that it replaced. For example,
+  -- the first click of a double click stores a draft, and a validation request replaces that draft.
+  -- The second click still has to get a replay of the first.
   IF replaced_draft IS NOT NULL AND NOT has_effect THEN
     EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
     EXECUTE format($query$

@@ -4,7 +4,8 @@
 -- idempotency_lookup runs idempotency_read_request with the privileges of the table's owner. So
 -- idempotency_read_request must not call other functions of pg_idempotency, which the schema's
 -- owner could replace. It therefore derives principals and keys by itself, as idempotency_open does
--- with the key_format text. A key that another key_format accepts is stored under the same UUID.
+-- with the key_format text. That works under every key_format, because the format decides only
+-- which keys are accepted, and not which UUID a key gets.
 
 CREATE FUNCTION @extschema@.idempotency_read_request(
   keys regclass, silent_since timestamptz, user_id text, header text, tenant text, guest boolean)

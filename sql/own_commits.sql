@@ -13,9 +13,9 @@
 -- So a new row expires at keep_until, which is no earlier than the time of the claim plus
 -- takeover_after plus unknown_outcome_ttl. The last of these settings is at least a day.
 --
--- Both installations call these functions, with the privileges of their own caller. The statements
--- here are planned anew in each call, so each installation has its own code for the usual request:
--- the claim, the mark, and the storing of the response.
+-- The extension and the SQL-only installation share these functions, which run with the privileges
+-- of the calling role. Their statements are planned anew in each call, which is too slow for the
+-- usual request. So each installation has its own code to claim, to mark, and to store a response.
 
 CREATE FUNCTION @extschema@.idempotency_meet_attempt(
   keys regclass, principal uuid, id uuid, fingerprint bytea, attempt uuid, takeover_seconds integer,

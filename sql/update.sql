@@ -1,8 +1,8 @@
 -- From version 1.6 to 1.7. The released functions keep their names, arguments, results, owners,
 -- grants and C symbols.
 --
--- The build adds each CREATE and COMMENT that has changed. Only a DROP, and the privileges of a new
--- function, are written by hand: before and after the changes.
+-- The build replaces the marker line below with each CREATE and COMMENT that has changed. Write
+-- only two things by hand: a DROP before the marker, and the privileges of a new function after it.
 \echo Use "ALTER EXTENSION pg_idempotency UPDATE" to load this file. \quit
 
 -- @changes@

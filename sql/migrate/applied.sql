@@ -29,9 +29,9 @@ WITH installation AS (
 SELECT ARRAY(
   SELECT number
   FROM installation, LATERAL (VALUES
-    -- Reverting an applied migration 1 drops the table principals. So without a table of keys,
-    -- migration 1 counts as applied only if that drop would be safe: we have created principals,
-    -- and the application has added no column.
+    -- A migration that we report as applied can be reverted, and reverting migration 1 drops the
+    -- table principals. So if there is no table of keys, we report migration 1 only if that drop is
+    -- safe: we have created principals, and the application has added no column.
     (1, keys IS NOT NULL
       OR (obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %'
         OR EXISTS (

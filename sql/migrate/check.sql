@@ -32,8 +32,9 @@ BEGIN
     EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
     RAISE transaction_rollback;
   EXCEPTION
-    -- Both errors mean success. The test's random principal does not exist, but PostgreSQL checks
-    -- the foreign key last, so the table had accepted the key by then. The rollback is our own.
+    -- Both errors mean that the trial claim above has worked. Its random principal does not exist,
+    -- but PostgreSQL checks the foreign key last, after the table has accepted the key. We raise
+    -- transaction_rollback ourselves, to undo the trial.
     WHEN foreign_key_violation OR transaction_rollback THEN
       NULL;
     -- The table's owner may lack EXECUTE on the extension's functions, which is not a fault.

@@ -1,4 +1,5 @@
--- Adds the tables, roles and privileges that are missing, and notes all changes.
+-- Adds the tables, roles and privileges that are missing. The setting idempotency_migrate.changes
+-- gets a line for each addition, and for replaced functions, so that migrate can print them.
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');

@@ -1,5 +1,6 @@
--- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
--- the table idempotency_keys. It reads these settings, whose names begin with idempotency_migrate:
+-- Creates or replaces the SQL-only installation, and gives its objects to the owner of the table
+-- idempotency_keys. It also creates the function idempotency_objects, which lists those objects. It
+-- reads two settings with the prefix "idempotency_migrate.":
 --
 --   portable        the SQL of that installation
 --   portable_hash   a hash of that SQL, which tells one build from another

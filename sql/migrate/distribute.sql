@@ -3,7 +3,8 @@
 -- application has already distributed the table "principals", or if the table of keys has no
 -- foreign key.
 
--- A foreign key to a reference table needs one connection per worker for the whole transaction.
+-- With a foreign key to a reference table, Citus may use at most one connection per worker in the
+-- whole transaction. The mode "sequential" ensures that.
 SET LOCAL citus.multi_shard_modify_mode = 'sequential';
 DO $$
 DECLARE
@@ -12,8 +13,9 @@ DECLARE
   placement record;
   colocate_with text := 'default';
 BEGIN
-  -- Without this error, Citus would advise dropping the trigger that keeps a key from committing
-  -- without its response.
+  -- Refuse the SQL-only installation now. Citus would refuse its table later because of a trigger,
+  -- and advise dropping the trigger. But that trigger keeps a key from committing without a
+  -- response.
   IF current_setting('idempotency_migrate.installed') = 'portable' THEN
     RAISE feature_not_supported USING
       MESSAGE = 'Citus needs the extension pg_idempotency',

@@ -36,8 +36,8 @@ BEGIN
     WHERE relname = 'idempotency_keys'
     AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
     UNION ALL
-    -- The last case: only the first migration has run, which creates the table "principals". We
-    -- install in the schema of that table, unless the caller has chosen a schema.
+    -- There is only the table "principals", because only our migration 00001 has run. We install in
+    -- the schema of that table, unless the caller has chosen a schema.
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''

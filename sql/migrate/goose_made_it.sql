@@ -1,8 +1,8 @@
 -- Tells whether the table goose_db_version is the history of our migrations, and not that of the
 -- application. The history is ours if one transaction both created one of our tables and recorded
 -- the number of the migration that creates it. A restore in a single transaction would pass that
--- test too. We recognize a restore because it also wrote the row of version 0, which goose itself
--- commits before any migration.
+-- test too. So that transaction must not also have written the row of version 0: a restore does,
+-- whereas goose commits that row before any migration.
 SELECT EXISTS (
   SELECT FROM goose_db_version AS recorded
   JOIN pg_catalog.pg_type AS made ON made.xmin = recorded.xmin

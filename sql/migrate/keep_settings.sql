@@ -18,7 +18,8 @@ DECLARE
 BEGIN
   IF installed = 'portable' AND wanted = 'extension' AND settings IS NOT NULL THEN
     FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
-      CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE keeps its precedence
+      -- A value that ALTER DATABASE has set wins over the value in the table idempotency_settings.
+      CONTINUE WHEN of_database ? name;
       EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
       SET LOCAL idempotency_migrate.changes =
         'the settings hold in new connections, so let your services reconnect';

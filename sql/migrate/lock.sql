@@ -1,10 +1,11 @@
--- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. If we
--- switch between the extension and the SQL-only installation, a request that has begun with the old
--- functions fails, and has to run again.
+-- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. A
+-- request may have begun with the old functions before it waits. If we switch between the extension
+-- and the SQL-only installation, such a request fails, and has to run again.
 --
 -- While a statement waits for this lock, all new requests queue up behind it, and during a dump
--- that could last for hours. So each try is short, and the next try comes when the transactions
--- that were in the way have ended. The caller's lock_timeout limits all tries together.
+-- that could last for hours. So we try to lock with a short timeout, and try again when the
+-- transactions that were in the way have ended. The caller's lock_timeout limits all tries
+-- together.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
@@ -41,8 +42,9 @@ BEGIN
       JOIN pg_database AS d ON d.oid = database
       WHERE datname = current_database() AND relation = keys
       AND pid IS DISTINCT FROM pg_backend_pid());
-    -- We stop waiting for a transaction that itself waits for a lock, because it may be waiting for
-    -- us. PostgreSQL finds such a deadlock only while we try to lock the table.
+    -- Sleep until the transactions that hold the table have ended. Do not wait for a transaction
+    -- that itself waits for a lock, because we may hold that lock. PostgreSQL cannot detect that
+    -- deadlock while we sleep, but only when we try to lock the table again.
     WHILE clock_timestamp() < deadline AND EXISTS (
       SELECT FROM pg_locks
       WHERE virtualtransaction = ANY (holders)
@@ -51,7 +53,8 @@ BEGIN
     LOOP
       PERFORM pg_sleep(0.1);
     END LOOP;
-    -- Each try waits longer, because slow requests that overlap never let a short try succeed.
+    -- Wait longer for the table lock next time. If slow requests overlap, the table is never free,
+    -- so a short wait would always fail.
     patience := least(2 * patience, '1 minute');
   END LOOP;
 END

@@ -13,7 +13,8 @@ DECLARE
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
   our_version text := current_setting('idempotency_migrate.version');
-  -- installed_version is null before 1.4, and such an installation is older in any case.
+  -- Installations before 1.4 do not record their version, so installed_version is null. The test
+  -- below then rightly treats them as not newer than our_version.
   installed_version text := (
     SELECT conname
     FROM pg_constraint
@@ -59,7 +60,8 @@ BEGIN
   IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
-    -- Builds from before 1.0 had other functions, and no update script starts from them.
+    -- The extension has a function with this signature since 1.0. An earlier build has to be
+    -- replaced, because no update script starts from it.
     is_current := to_regprocedure(home || '.idempotency_begin_request'
       '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
     IF NOT is_current THEN

@@ -4,7 +4,8 @@ DO $$
 DECLARE
   principals regclass;
   foreign_key text;
-  -- Ask now, because idempotency_own_principals needs the foreign key, which is dropped below.
+  -- Find out first whether we have created the table principals. idempotency_own_principals needs
+  -- the foreign key for that, and we drop the foreign key below.
   is_ours boolean := idempotency_own_principals() IS NOT NULL;
 BEGIN
   SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key

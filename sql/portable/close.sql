@@ -20,7 +20,8 @@ BEGIN
   WHERE k.principal_id = principal AND k.key = id
   AND k.response_status = 102
   AND k.request_sha256 = fingerprint
-  -- clock_timestamp() is volatile, which keeps the planner from using the index on expires_at.
+  -- We want the planner to use the primary key. clock_timestamp() is volatile, so it rules out the
+  -- index on expires_at.
   AND k.expires_at > clock_timestamp();
   IF FOUND THEN
     RETURN NULL;
@@ -44,8 +45,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
 'Internal: binds the key of a request with steps to its fingerprint.';
 
--- A savepoint that has written holds a lock on its own transaction id. That id is newer than
--- claimed_by, the id of the transaction that claimed the key.
+-- Tells whether a savepoint has written since the claim. Such a savepoint holds a lock on its own
+-- transaction id, so we look for a lock on an id that is newer than claimed_by, the id of the
+-- transaction that claimed the key.
 CREATE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -93,11 +95,10 @@ BEGIN
       AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
     has_written := @extschema@.idempotency_has_run_command(principal, id)
       AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
-    -- A 304 is allowed after an UPDATE that found no row. The first call of
-    -- idempotency_savepoint_has_written, above, rules out a real write only if the handler runs in
-    -- a savepoint, so we now test that there is a savepoint. idempotency_has_run_command has just
-    -- updated the key's row. If a savepoint is open, that update counts as its write, and the
-    -- second call returns true.
+    -- A 304 is allowed after an UPDATE that found no row. Above, we saw that no savepoint had
+    -- written, but that proves nothing if the handler runs without a savepoint. So we ask again,
+    -- now that idempotency_has_run_command has updated the key's row. The answer is true only if
+    -- that update ran inside of a savepoint, which shows that there is one.
     is_not_modified := is_not_modified
       AND @extschema@.idempotency_savepoint_has_written(claimed_by);
     IF has_hook OR has_written AND NOT is_not_modified THEN
@@ -221,9 +222,9 @@ BEGIN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
   ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
-    -- idempotency_has_run_command updates the key's row, so a second call would see that update and
-    -- always return true. idempotency_end calls it for a page or a redirect. So if we call it here
-    -- first, we pass the answer to idempotency_end in has_effect.
+    -- Call idempotency_has_run_command only once: the function updates the key's row, so a second
+    -- call would always return true. idempotency_end makes that call for a page or a redirect,
+    -- unless we pass it the answer in has_effect.
     IF opened ? 'replaced_draft'
       OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
     THEN

@@ -1,7 +1,8 @@
--- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in
--- which form.
+-- The PL/pgSQL functions that decide, when an HTTP request ends, whether the response of its
+-- handler is stored, and in which form.
 
--- Several headers of one name are joined with commas, which means the same (RFC 9110).
+-- Takes the handler's headers, and returns those that we store, with one string for each name. The
+-- values of a repeated header are joined with commas, which RFC 9110 treats as equivalent.
 CREATE FUNCTION @extschema@.idempotency_given_headers(headers jsonb)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -31,7 +32,8 @@ BEGIN
   spellings := jsonb_path_query_array(headers, '$.keyvalue().key');
   FOR n IN 0..jsonb_array_length(spellings) - 1 LOOP
     name := spellings ->> n;
-    items := jsonb_path_query_array(headers -> name, 'lax $[*]'); -- one value, or those of an array
+    -- A header's value is a string or an array of strings. items is an array in both cases.
+    items := jsonb_path_query_array(headers -> name, 'lax $[*]');
     -- Collation C, because the database's locale can have other capitals, as Turkish has for i.
     name := CASE lower(name COLLATE "C") WHEN 'etag' THEN 'ETag' ELSE initcap(name COLLATE "C") END;
     FOR m IN 0..jsonb_array_length(items) - 1 LOOP
@@ -71,10 +73,11 @@ DECLARE
   -- claimed the key, and this_command, that of our UPDATE below.
   first_command bigint := (
     SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
-  -- The check of the foreign key on principal_id locks a row, so it also uses up a command number
-  -- after the claim. We count those checks, to subtract them from the gap between the numbers. Too
-  -- high a count would hide a write of the handler, so we count only checks that surely used a
-  -- number. From PostgreSQL 19 on, a check may use none.
+  -- A gap between first_command and this_command should mean that the handler has run a command.
+  -- But the check of the foreign key on principal_id locks a row after the claim, and so takes a
+  -- command number too. We count those checks, and subtract them from the gap. Too high a count
+  -- would hide a write of the handler, so we count only checks that surely used a number. From
+  -- PostgreSQL 19 on, a check may use none.
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
@@ -120,8 +123,9 @@ DECLARE
     @extschema@.idempotency_store(principal, id, -status, whole, resource_id, NULL, claim);
 BEGIN
   -- has_effect is also true after a command that only locked rows or was rolled back.
-  -- idempotency_may_have_written is more exact, but slower, because it reads pg_locks. Most
-  -- redirects do follow a write, so we call it only for a page with a 2xx status.
+  -- idempotency_may_have_written is more exact, but slower, because it reads pg_locks. So we call
+  -- it only for an HTML page with a 2xx status. For a redirect we trust has_effect, because most
+  -- redirects do follow a write.
   IF has_effect AND status < 300 THEN
     has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
   END IF;
@@ -191,9 +195,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
 'Internal: whether a retry gets the same response from its JSON alone.';
 
--- Returns only the members id, version and code of a large body, or NULL for a small body. We read
--- them with the type json, because a conversion to jsonb takes 40 times the text's size in memory.
--- Exponents count as size, because jsonb prints a number such as 1e9999 with all its zeros.
+-- Returns only the members id, version and code of a large body, or NULL for a small body. We parse
+-- the body as json and not as jsonb, which takes 40 times the text's size in memory. A short body
+-- with large exponents counts as large too, because jsonb prints 1e9999 with all its zeros.
 CREATE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -227,9 +231,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
 'Internal: the members of a body that decide about the response and its headers, or null if the '
 'body is small enough for jsonb.';
 
--- Returns only the members id, version and code of a body above jsonb_limit. This function reads
--- the text twice, but builds no tree. It keeps all members of the outermost level in memory for a
--- moment, so it is not for a body of several megabytes.
+-- Returns only the members id, version and code of a body between jsonb_limit and 2 MB. This
+-- function reads the text twice, but never converts it to jsonb. It briefly keeps all members of
+-- the outermost level in memory, so larger bodies go to idempotency_members_if_large.
 CREATE FUNCTION @extschema@.idempotency_members_above_limit(body text)
 RETURNS jsonb
 LANGUAGE plpgsql STABLE

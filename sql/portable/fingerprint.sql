@@ -31,9 +31,10 @@ BEGIN
   digits := ltrim(parts[1] || parts[2], '0');
   point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
   digits := rtrim(digits, '0');
-  -- RFC 8785 needs the shortest decimal that reads back as the same double. If that decimal lies
-  -- exactly half way between two doubles, PostgreSQL prints a longer one. So we round off one
-  -- digit, and use the result if it is still the same double.
+  -- RFC 8785 needs the shortest decimal that reads back as the same double. A decimal exactly half
+  -- way between two doubles reads back as the even double, but PostgreSQL avoids such a decimal,
+  -- and prints more digits. So we round off one digit, and use the result if it is still the same
+  -- double.
   shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
   IF length(digits) > 15
     AND point < 300
@@ -56,9 +57,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_number IS
 'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
 
--- Writes a string as JSON, and undoes the escaping of idempotency_canonical_json. PostgreSQL's type
--- text cannot hold U+0000, so that function has replaced U+0000 with U+0001 U+0001, and U+0001 with
--- U+0001 U+0002.
+-- Writes a string as JSON. PostgreSQL's type text cannot hold U+0000, so idempotency_canonical_json
+-- has replaced U+0000 with U+0001 U+0001, and U+0001 with U+0001 U+0002. This function reverses
+-- those two replacements.
 CREATE FUNCTION @extschema@.idempotency_canonical_string(value text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE

@@ -1,6 +1,7 @@
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
--- The planner inlines this function.
+-- Keep this function a single SQL expression without a SET clause, so that the planner can inline
+-- it and save the cost of a call.
 CREATE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
 RETURNS boolean
 LANGUAGE sql STABLE
@@ -17,7 +18,8 @@ CREATE FUNCTION @extschema@.idempotency_key_of_header(
   value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
 RETURNS uuid
 LANGUAGE plpgsql STABLE
--- search_path is fixed, because PostgreSQL plans the function again whenever that setting changes.
+-- The function sets its own search_path. Otherwise PostgreSQL would spend time on planning it again
+-- whenever a caller has a different search_path.
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -31,8 +33,9 @@ BEGIN
   bare := btrim(value, E' \t');
   is_quoted := bare LIKE '"%';
   IF is_quoted THEN
-    -- The pattern has a line for the string, for a parameter's name, and for each type of its
-    -- value.
+    -- Parse a quoted header value with optional parameters (RFC 9651), such as "abc";n=1. The first
+    -- line of the pattern matches the quoted key, and the second a parameter's name. The further
+    -- lines match the types that a parameter's value can have.
     bare := substring(bare FROM
       E'^"((?:[ !#-\\[\\]-~]|\\\\["\\\\])*)"'
       '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
@@ -74,9 +77,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
 'this session''s `key_format`, so use `idempotency_lookup` to find a request. '
 'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
--- Tells whether a client may have aimed its key at the row of a step, whose key is a version 8
--- UUID. A key in the format text is hashed to version 8 too, but the client cannot choose that
--- hash. So the result is true only if the header, "given", contains the UUID itself.
+-- Tells whether a client may have sent the key of a step, which is a version 8 UUID, as its own
+-- key. If key_format is "text", other keys are hashed to version 8 UUIDs too, but a client cannot
+-- choose that hash. So the result is true only if the header, "given", contains the UUID itself.
 CREATE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -153,9 +156,9 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The label "(header) " records that a client, and not a step, has chosen this key. We omit the
-  -- label if key_format is "text", because the caller could then be a step: libraries of 1.2 run
-  -- their steps through this function, always with that setting.
+  -- The label "(header) " records that a client, and not a step, has chosen this key. Libraries of
+  -- 1.2 also claim the keys of their steps through this function, and always set key_format to
+  -- "text" for that. So with "text" the key may be a step's, and we omit the label.
   IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
     label := '(header) ';
   END IF;
@@ -216,10 +219,10 @@ BEGIN
     AND contype = 'f'
     AND conparentid = 0
     AND ours.attname = 'principal_id'
-    -- This function runs as its owner. Skip the lookup if that role cannot see all principals. Also
-    -- skip it unless the owner of the principals table is a member of that role, because a table's
-    -- owner can make a SELECT run any code, which would get that role's privileges. We then return
-    -- true, and leave the check to the foreign key at the claim.
+    -- This function runs as its owner, CURRENT_USER. We search the principals table only if
+    -- CURRENT_USER sees all its rows, and the table's owner is a member of CURRENT_USER. Any other
+    -- table owner could gain privileges, by making our SELECT run code. If we do not search, we
+    -- return true, and the foreign key checks the principal at the claim.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
     AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
