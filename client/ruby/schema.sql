@@ -30,8 +30,8 @@ BEGIN
     SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
     UNION ALL
     -- We recognize the SQL-only installation by one of its functions together with one of its
-    -- types, because an application will hardly use both names. Each has two candidates, so that we
-    -- also find an installation that has lost an object.
+    -- types, because an application will hardly use both names. We accept either of two functions
+    -- and either of two types, so that we also find an installation that has lost an object.
     SELECT 2, 'portable', pronamespace
     FROM pg_proc
     JOIN pg_type ON typnamespace = pronamespace
@@ -44,8 +44,8 @@ BEGIN
     WHERE relname = 'idempotency_keys'
     AND obj_description(oid, 'pg_class') LIKE '% the functions of pg_idempotency.'
     UNION ALL
-    -- Only migration 00001 has run, so only our table principals exists. We install in the schema
-    -- of that table, unless the caller has chosen a schema.
+    -- There is only the table "principals", because only our migration 00001 has run. We install in
+    -- the schema of that table, unless the caller has chosen a schema.
     SELECT 4, 'none', relnamespace
     FROM pg_class
     WHERE relname = 'principals' AND new_schema = ''
@@ -65,7 +65,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.7';
-SET LOCAL idempotency_migrate.portable_hash = 'f9cf667fc1a36d780e730dfb74e053d39ba78ae8de06e76a61b07e2297d045f6';
+SET LOCAL idempotency_migrate.portable_hash = '62ae09d488a0ad395c6cf20e32e3803dca8aa4dadc1ea3b80f264e6426a170e9';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -97,7 +97,7 @@ BEGIN
       EXECUTE add_constraint;
       RETURN NEXT 'added the constraint made_by_pg_idempotency to ' || principals;
     EXCEPTION WHEN insufficient_privilege THEN
-      NULL; -- without the constraint, the comment still says that the table is ours
+      NULL; -- the COMMENT ON TABLE of principals still shows that we have created the table
     END;
   END IF;
 
@@ -288,8 +288,8 @@ BEGIN
   EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
 
   -- Warn if the table principals looks like ours, but has neither the COMMENT ON nor the constraint
-  -- made_by_pg_idempotency that would prove it. That happens if the comment was lost, as in a dump
-  -- without comments, before idempotency_install had added the constraint.
+  -- made_by_pg_idempotency that would prove it. Both are missing if a table that did not have the
+  -- constraint yet was restored from a dump without comments.
   IF own_principals IS NULL
     AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
     AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
@@ -1272,7 +1272,8 @@ REVOKE ALL ON FUNCTION @extschema@.idempotency_resolve FROM PUBLIC;
 -- idempotency_lookup runs idempotency_read_request with the privileges of the table's owner. So
 -- idempotency_read_request must not call other functions of pg_idempotency, which the schema's
 -- owner could replace. It therefore derives principals and keys by itself, as idempotency_open does
--- with the key_format text. A key that another key_format accepts is stored under the same UUID.
+-- with the key_format text. That works under every key_format, because the format decides only
+-- which keys are accepted, and not which UUID a key gets.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_request(
   keys regclass, silent_since timestamptz, user_id text, header text, tenant text, guest boolean)
@@ -1420,8 +1421,8 @@ SET search_path = pg_catalog, pg_temp
 SET jit = off
 AS $$
 DECLARE
-  -- These limits keep a busy route from crowding out a rare one, and large responses from making
-  -- the search slow.
+  -- We examine only a sample of the responses. The limit per action keeps a busy route from filling
+  -- that sample, and the limits on size keep large responses from making this function slow.
   responses_per_action constant integer := 10;
   responses_in_all constant integer := 1000;
   characters_per_response constant integer := 65536;
@@ -1525,9 +1526,10 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_search_secrets TO PUBLIC;
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
--- Stores a row with the status 102 under the key of a request with steps, so that a request with
--- another fingerprint cannot use that key. We do so when a step ends, and not when it begins,
--- because the row's lock would block other steps that run at the same time or inside of this step.
+-- Reserves the key of the HTTP request that a step belongs to, so that a request with another
+-- fingerprint cannot use that key. The row gets the status 102, which stands for a request with
+-- steps and no response yet. This function runs when a step ends, and not when it begins, because
+-- the row's lock would block other steps that run at the same time or inside of this step.
 -- Returns the response for the client if the step must not commit, or else NULL.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_bind_request(principal uuid, id uuid, given jsonb)
 RETURNS @extschema@.idempotency_http_response
@@ -1543,7 +1545,8 @@ BEGIN
   WHERE k.principal_id = principal AND k.key = id
   AND k.response_status = 102
   AND k.request_sha256 = fingerprint
-  -- clock_timestamp() is volatile, which keeps the planner from using the index on expires_at.
+  -- We want the planner to use the primary key. clock_timestamp() is volatile, so it rules out the
+  -- index on expires_at.
   AND k.expires_at > clock_timestamp();
   IF FOUND THEN
     RETURN NULL;
@@ -1567,8 +1570,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
 'Internal: binds the key of a request with steps to its fingerprint.';
 
--- A savepoint that has written holds a lock on its own transaction id. That id is newer than
--- claimed_by, the id of the transaction that claimed the key.
+-- Tells whether a savepoint has written since the claim. Such a savepoint holds a lock on its own
+-- transaction id, so we look for a lock on an id that is newer than claimed_by, the id of the
+-- transaction that claimed the key.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_savepoint_has_written(claimed_by xid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -1607,19 +1611,19 @@ BEGIN
     RETURN 'again';
   END IF;
 
-  -- We roll back a 3xx other than 301 to 303 with a Location. But a client that follows the
-  -- redirect may get a 200, and believe that its write has happened. So after a write we raise an
-  -- error.
+  -- A 301, 302 or 303 with a Location is a success, and does not get here. After any other 3xx, the
+  -- request is rolled back. But a client that follows the redirect may get a 200, and believe that
+  -- its write has happened. So if the handler has written, we raise an error.
   IF status / 100 = 3 THEN
     is_not_modified := status = 304
       AND NOT is_undone
       AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
     has_written := @extschema@.idempotency_has_run_command(principal, id)
       AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
-    -- A 304 is allowed after an UPDATE that found no row. The first call of
-    -- idempotency_savepoint_has_written, above, has ruled out a real write, but only if the handler
-    -- runs in a savepoint. Since then, idempotency_has_run_command has updated the key's row. So a
-    -- second call returns true exactly if there is a savepoint.
+    -- A 304 is allowed after an UPDATE that found no row. Above, we saw that no savepoint had
+    -- written, but that proves nothing if the handler runs without a savepoint. So we ask again,
+    -- now that idempotency_has_run_command has updated the key's row. The answer is true only if
+    -- that update ran inside of a savepoint, which shows that there is one.
     is_not_modified := is_not_modified
       AND @extschema@.idempotency_savepoint_has_written(claimed_by);
     IF has_hook OR has_written AND NOT is_not_modified THEN
@@ -1743,9 +1747,9 @@ BEGIN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
   ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
-    -- idempotency_end checks whether a page or a redirect had an effect, with
-    -- idempotency_has_run_command. That function works only once, because it writes itself. So if
-    -- we need its answer here, we pass has_effect on to idempotency_end.
+    -- Call idempotency_has_run_command only once: the function updates the key's row, so a second
+    -- call would always return true. idempotency_end makes that call for a page or a redirect,
+    -- unless we pass it the answer in has_effect.
     IF opened ? 'replaced_draft'
       OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
     THEN
@@ -1865,10 +1869,11 @@ GRANT EXECUTE ON ROUTINE
   @extschema@.idempotency_has_deferrable,
   @extschema@.idempotency_check_deferred
 TO PUBLIC;
--- The end of an HTTP request in PL/pgSQL: whether the response of its handler is stored, and in
--- which form.
+-- The PL/pgSQL functions that decide, when an HTTP request ends, whether the response of its
+-- handler is stored, and in which form.
 
--- Several headers of one name are joined with commas, which means the same (RFC 9110).
+-- Takes the handler's headers, and returns those that we store, with one string for each name. The
+-- values of a repeated header are joined with commas, which RFC 9110 treats as equivalent.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_given_headers(headers jsonb)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -1898,7 +1903,8 @@ BEGIN
   spellings := jsonb_path_query_array(headers, '$.keyvalue().key');
   FOR n IN 0..jsonb_array_length(spellings) - 1 LOOP
     name := spellings ->> n;
-    items := jsonb_path_query_array(headers -> name, 'lax $[*]'); -- one value, or those of an array
+    -- A header's value is a string or an array of strings. items is an array in both cases.
+    items := jsonb_path_query_array(headers -> name, 'lax $[*]');
     -- Collation C, because the database's locale can have other capitals, as Turkish has for i.
     name := CASE lower(name COLLATE "C") WHEN 'etag' THEN 'ETag' ELSE initcap(name COLLATE "C") END;
     FOR m IN 0..jsonb_array_length(items) - 1 LOOP
@@ -1933,15 +1939,16 @@ SET enable_seqscan = off
 AS $$
 DECLARE
   place tid := @extschema@.idempotency_place(principal, id);
-  -- PostgreSQL numbers the commands of a transaction that write or lock rows. first_command is the
-  -- number of the INSERT that claimed the key. If the handler has run no such command, only the
-  -- foreign key's checks of that INSERT lie between it and our UPDATE below.
+  -- PostgreSQL numbers the commands of a transaction that write or lock rows. We detect such a
+  -- command of the handler by a gap between two numbers: first_command, that of the INSERT that
+  -- claimed the key, and this_command, that of our UPDATE below.
   first_command bigint := (
     SELECT k.cmin::text FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place);
-  -- The number of commands that the foreign key used to check the key's principal. We count only
-  -- checks that have surely run as a command, because otherwise we could take a write of the
-  -- handler for a check. From PostgreSQL 19 on, the check of a foreign key can do without a
-  -- command.
+  -- A gap between first_command and this_command should mean that the handler has run a command.
+  -- But the check of the foreign key on principal_id locks a row after the claim, and so takes a
+  -- command number too. We count those checks, and subtract them from the gap. Too high a count
+  -- would hide a write of the handler, so we count only checks that surely used a number. From
+  -- PostgreSQL 19 on, a check may use none.
   checks bigint := (
     SELECT count(*)
     FROM pg_trigger
@@ -1987,8 +1994,9 @@ DECLARE
     @extschema@.idempotency_store(principal, id, -status, whole, resource_id, NULL, claim);
 BEGIN
   -- has_effect is also true after a command that only locked rows or was rolled back.
-  -- idempotency_may_have_written is more exact, but slower, because it reads pg_locks. Most
-  -- redirects do follow a write, so we call it only for a page with a 2xx status.
+  -- idempotency_may_have_written is more exact, but slower, because it reads pg_locks. So we call
+  -- it only for an HTML page with a 2xx status. For a redirect we trust has_effect, because most
+  -- redirects do follow a write.
   IF has_effect AND status < 300 THEN
     has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
   END IF;
@@ -2058,10 +2066,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
 'Internal: whether a retry gets the same response from its JSON alone.';
 
--- Returns only the members id, version and code of a large body, or NULL for a small body. We avoid
--- jsonb for a large body, because the conversion takes 40 times the text's size in memory.
--- Exponents count as size, because jsonb prints a number such as 1e9999 with all its zeros. The
--- operator -> of the type json builds no tree.
+-- Returns only the members id, version and code of a large body, or NULL for a small body. We parse
+-- the body as json and not as jsonb, which takes 40 times the text's size in memory. A short body
+-- with large exponents counts as large too, because jsonb prints 1e9999 with all its zeros.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
@@ -2095,9 +2102,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
 'Internal: the members of a body that decide about the response and its headers, or null if the '
 'body is small enough for jsonb.';
 
--- Returns only the members id, version and code of a body above jsonb_limit. This function reads
--- the text twice, but builds no tree. It keeps all members of the outermost level in memory for a
--- moment, so it is not for a body of several megabytes.
+-- Returns only the members id, version and code of a body between jsonb_limit and 2 MB. This
+-- function reads the text twice, but never converts it to jsonb. It briefly keeps all members of
+-- the outermost level in memory, so larger bodies go to idempotency_members_if_large.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_above_limit(body text)
 RETURNS jsonb
 LANGUAGE plpgsql STABLE
@@ -2278,9 +2285,10 @@ BEGIN
   digits := ltrim(parts[1] || parts[2], '0');
   point := length(digits) - length(parts[2]) + coalesce(nullif(parts[3], ''), '0')::integer;
   digits := rtrim(digits, '0');
-  -- RFC 8785 needs the shortest decimal that reads back as the same double. If that decimal lies
-  -- exactly half way between two doubles, PostgreSQL prints a longer one. So we round off one
-  -- digit, and use the result if it is still the same double.
+  -- RFC 8785 needs the shortest decimal that reads back as the same double. A decimal exactly half
+  -- way between two doubles reads back as the even double, but PostgreSQL avoids such a decimal,
+  -- and prints more digits. So we round off one digit, and use the result if it is still the same
+  -- double.
   shorter := round(('0.' || digits)::numeric, greatest(length(digits) - 1, 1));
   IF length(digits) > 15
     AND point < 300
@@ -2303,9 +2311,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_number IS
 'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
 
--- Writes a string as JSON, and undoes the escaping of idempotency_canonical_json. PostgreSQL's type
--- text cannot hold U+0000, so that function has replaced U+0000 with U+0001 U+0001, and U+0001 with
--- U+0001 U+0002.
+-- Writes a string as JSON. PostgreSQL's type text cannot hold U+0000, so idempotency_canonical_json
+-- has replaced U+0000 with U+0001 U+0001, and U+0001 with U+0001 U+0002. This function reverses
+-- those two replacements.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_string(value text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
@@ -2458,7 +2466,8 @@ REVOKE ALL ON FUNCTION
 FROM PUBLIC;
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
--- The planner inlines this function.
+-- Keep this function a single SQL expression without a SET clause, so that the planner can inline
+-- it and save the cost of a call.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuidv7(value text)
 RETURNS boolean
 LANGUAGE sql STABLE
@@ -2475,7 +2484,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(
   value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
 RETURNS uuid
 LANGUAGE plpgsql STABLE
--- search_path is fixed, because PostgreSQL plans the function again whenever that setting changes.
+-- The function sets its own search_path. Otherwise PostgreSQL would spend time on planning it again
+-- whenever a caller has a different search_path.
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -2489,8 +2499,9 @@ BEGIN
   bare := btrim(value, E' \t');
   is_quoted := bare LIKE '"%';
   IF is_quoted THEN
-    -- The pattern has a line for the string, for a parameter's name, and for each type of its
-    -- value.
+    -- Parse a quoted header value with optional parameters (RFC 9651), such as "abc";n=1. The first
+    -- line of the pattern matches the quoted key, and the second a parameter's name. The further
+    -- lines match the types that a parameter's value can have.
     bare := substring(bare FROM
       E'^"((?:[ !#-\\[\\]-~]|\\\\["\\\\])*)"'
       '(?:; *[a-z*][a-z0-9_.*-]*(?:=(?:'
@@ -2532,9 +2543,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_key_of_header(text, text) IS
 'this session''s `key_format`, so use `idempotency_lookup` to find a request. '
 'Example: SELECT idempotency_key_of_header(''"01890a5d-ac96-7b7c-8f89-37c3d0a6c001"'');';
 
--- Tells whether a client may have aimed its key at the row of a step, whose key is a version 8
--- UUID. A key in the format text is hashed to version 8 too, but the client cannot choose that
--- hash. So the result is true only if the header, "given", contains the UUID itself.
+-- Tells whether a client may have sent the key of a step, which is a version 8 UUID, as its own
+-- key. If key_format is "text", other keys are hashed to version 8 UUIDs too, but a client cannot
+-- choose that hash. So the result is true only if the header, "given", contains the UUID itself.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_could_be_step(key uuid, given text)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
@@ -2611,9 +2622,9 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The label "(header) " records that a client, and not a step, has chosen this key. In the format
-  -- text we cannot know that, because libraries of 1.2 run their steps through this function,
-  -- always in that format.
+  -- The label "(header) " records that a client, and not a step, has chosen this key. Libraries of
+  -- 1.2 also claim the keys of their steps through this function, and always set key_format to
+  -- "text" for that. So with "text" the key may be a step's, and we omit the label.
   IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
     label := '(header) ';
   END IF;
@@ -2674,9 +2685,10 @@ BEGIN
     AND contype = 'f'
     AND conparentid = 0
     AND ours.attname = 'principal_id'
-    -- Skip the lookup if this function's owner cannot see all principals. Also skip it if the owner
-    -- of the principals table lacks the privileges of this function, because a read can run that
-    -- owner's code. We then return true, and leave the check to the foreign key at the claim.
+    -- This function runs as its owner, CURRENT_USER. We search the principals table only if
+    -- CURRENT_USER sees all its rows, and the table's owner is a member of CURRENT_USER. Any other
+    -- table owner could gain privileges, by making our SELECT run code. If we do not search, we
+    -- return true, and the foreign key checks the principal at the claim.
     AND has_column_privilege(confrelid, theirs.attnum, 'SELECT')
     AND NOT row_security_active(confrelid)
     AND pg_has_role(principals.relowner, CURRENT_USER, 'MEMBER')
@@ -2858,16 +2870,18 @@ REVOKE ALL ON FUNCTION
   @extschema@.idempotency_begin_request,
   @extschema@.idempotency_end_request
 FROM PUBLIC;
--- The cleanup in PL/pgSQL.
+-- The cleanup of expired keys, in PL/pgSQL.
 
 -- Deletes one batch of expired keys. A key stays for wait_timeout after it has expired, because a
--- retry may still wait for its request. A SECURITY DEFINER function must not call
--- idempotency_setting, so the caller does that first, which leaves the values in
--- idempotency_valid.*.
+-- retry may still be waiting for the first request with that key.
+--
+-- We read wait_timeout from the session's cache, idempotency_valid.wait_timeout, which the caller
+-- fills by calling idempotency_setting. A SECURITY DEFINER function must not make that call itself,
+-- because the schema's owner could replace idempotency_setting.
 --
 -- While an old transaction runs, such as a dump, the index keeps the entries of deleted keys. To
--- skip those entries, a batch begins at the expiry time in the setting idempotency_cleanup.reached,
--- and stores the last expiry time that it has deleted there for the next batch.
+-- skip those entries, each batch begins at the expiry time where the previous batch ended. The
+-- setting idempotency_cleanup.reached holds that time.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_delete_expired(batch_size integer)
 RETURNS integer
 LANGUAGE plpgsql SECURITY DEFINER
@@ -3018,9 +3032,9 @@ CREATE DOMAIN @extschema@.idempotency_id_from_app AS uuid
 CONSTRAINT caller_is_idempotency_app
 CHECK (pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE') IS TRUE);
 
--- This function checks that we have created the table principals, although its caller has done so.
--- It cannot use idempotency_own_principals for that, because a SECURITY DEFINER function must not
--- call our other functions, which the schema's owner could replace.
+-- Adds a principal, but only if the table "principals" is the one that we created. The caller has
+-- checked that too, but a SECURITY DEFINER function cannot trust its caller. Nor can it use
+-- idempotency_own_principals for the check, because the schema's owner could replace that function.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id @extschema@.idempotency_id_from_app)
 RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER
@@ -3073,8 +3087,9 @@ BEGIN
     SELECT * INTO was_draft, replaced_draft
     FROM @extschema@.idempotency_take_draft(
       '@extschema@.idempotency_keys', principal, id, fingerprint);
-    -- Claim again even if we found no draft. The first click of a double click may have replaced
-    -- the draft just now, and then the second click gets a replay.
+    -- Claim again even if the row is no longer a draft. In a double click, the first click may have
+    -- just replaced the draft with its own response. The claim then gives the second click a
+    -- replay.
     claim := @extschema@.idempotency_claim(
       principal, id, action, fingerprint, ttl, NULL, true, id, attempt);
     EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
@@ -3344,9 +3359,9 @@ END
 $$;
 
 -- Returns the optional members of the claim, which the library passes on to idempotency_close. The
--- claim of a step includes the action, fingerprint and ttl, because idempotency_close stores the
--- row of the step's request. The claim of an attempt includes the fingerprint and ttl, because
--- idempotency_close inserts the key again if a crash has lost it.
+-- claim of a step includes the action, fingerprint and ttl, because idempotency_close also stores a
+-- row for the enclosing HTTP request. The claim of an attempt includes the fingerprint and ttl,
+-- because idempotency_close inserts the key again if a crash has lost it.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
   request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
   attempt uuid)
@@ -3484,8 +3499,9 @@ BEGIN
     PERFORM set_config('app.principal', principal_id::text, true);
   END IF;
 
-  -- Limit the wait, because another open transaction of the same handler holds the row if it has
-  -- deleted the principal. PostgreSQL cannot see that deadlock.
+  -- Limit how long the UPDATE below waits for the key's row. If the handler has deleted the
+  -- principal in another open transaction, that transaction locks the row. We would then wait for
+  -- the handler while the handler waits for us, and PostgreSQL cannot see that deadlock.
   ignored := CASE earlier_timeout WHEN '0' THEN set_config('lock_timeout', '1min', true) END;
 
   UPDATE @extschema@.idempotency_keys AS k
@@ -3503,8 +3519,9 @@ BEGIN
       WHERE polrelid = '@extschema@.idempotency_keys'::regclass
       AND polpermissive AND polcmd IN ('w', '*')
       AND (role = 0 OR pg_has_role(role, 'USAGE'))
-      -- Ignore a policy on expires_at alone, such as the one that we recommend for the cleanup,
-      -- because it shows only expired keys, and so does not let the owner mark a running key.
+      -- We look for a policy that lets the table's owner update a key in progress. A policy that
+      -- tests only expires_at, as we recommend for the cleanup, does not count, because it shows
+      -- only expired keys.
       AND (condition NOT LIKE '%expires_at%' OR condition LIKE '%principal_id%'))
     THEN
       RAISE insufficient_privilege USING
@@ -3694,7 +3711,9 @@ BEGIN
   ending := @extschema@.idempotency_end(principal, id, status, body, binary_body, given, is_secret,
     true, (response ->> 'resource_id')::uuid, claim ->> 'location',
     (times ->> 'expires_at')::timestamptz);
-  IF NOT ending.stored THEN -- the handler passes on another service's request_in_progress
+  -- idempotency_end stores every response here, with one exception: a 409 request_in_progress. A
+  -- handler can get that from a service that it calls, and pass it on. It is not a final response.
+  IF NOT ending.stored THEN
     verdict := @extschema@.idempotency_end_attempt(keys, claim, response, kind, false, has_mark);
     RETURN (verdict, NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
@@ -3838,14 +3857,15 @@ TO PUBLIC;
 -- The reports on the keys. A role can be allowed to call them without being allowed to read the
 -- table idempotency_keys.
 --
--- The reports run with the privileges of their owner. The owner of the schema could replace a
--- function that a report calls by name. So their bodies are in standard SQL (BEGIN ATOMIC), whose
--- calls PostgreSQL resolves when it creates the report. A function that a report calls can then be
--- dropped only together with that report.
+-- The reports run with the privileges of their owner. The owner of the schema could gain those
+-- privileges by replacing a function that a report calls by name. So the reports' bodies are in
+-- standard SQL (BEGIN ATOMIC), whose calls PostgreSQL resolves when it creates the report. A
+-- function that a report calls can then be dropped only together with that report.
 
 -- Returns the table of keys, or raises an error if a report would silently miss keys. With FORCE
--- ROW LEVEL SECURITY, the policies apply to the reports too. A policy that shows the keys of
--- app.principal is enough for a lookup, but a report on all keys needs a policy that hides nothing.
+-- ROW LEVEL SECURITY, the policies apply to the reports too. For the report idempotency_lookup, a
+-- policy that shows the keys of app.principal is enough. A report on all keys needs a policy that
+-- hides nothing.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_to_read(needs_all_keys boolean)
 RETURNS regclass
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -4196,8 +4216,9 @@ BEGIN
   FROM pg_class
   WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
   expired := 0;
-  -- We search backwards from now in growing steps, as the cleanup does, because an old transaction
-  -- keeps the index entries of deleted keys, which take long to read.
+  -- Count the expired keys backwards from now, in growing steps, as the cleanup does. An old
+  -- transaction keeps the index entries of deleted keys, which are slow to read. They are the
+  -- oldest entries, so we reach them last, and can give up between two steps.
   WHILE until > '-infinity' LOOP
     EXECUTE format(
       'SELECT count(*), min(expires_at) FROM ('
@@ -4270,8 +4291,9 @@ DECLARE
         '1.5')
       FROM '^[0-9.]+'),
     '.')::integer[] >= '{1,5}';
-  -- The command in the hint below names the job's role only if our extension is installed. Only a
-  -- superuser may name that role, and users of the SQL-only installation often have no superuser.
+  -- The hint of an error below shows how to call cron.schedule_in_database. Only a superuser may
+  -- pass its argument username. Users of the extension have access to a superuser, but users of the
+  -- SQL-only installation often do not. So the hint has that argument only with the extension.
   for_role text := (
     SELECT format(', username => %L', CURRENT_USER)
     FROM pg_extension
@@ -4352,13 +4374,13 @@ SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off
 AS $$
 BEGIN
-  -- Any table lock stronger than the AccessShareLock of a SELECT counts as a write, because the
-  -- lock stays until the commit or rollback. RowShareLock does not count, because SELECT FOR UPDATE
-  -- takes it without changing a row.
+  -- A write leaves a lock on its table until the commit or rollback, so we look for such locks.
+  -- Every mode counts as a write except AccessShareLock (SELECT) and RowShareLock (SELECT FOR
+  -- UPDATE).
   --
-  -- For the table of keys, the rule is reversed. Our own claim has written there, so a write lock
-  -- proves nothing. But RowShareLock counts, because the libraries of version 1.2 report the effect
-  -- of a step by locking the row of that step.
+  -- On the table of keys, only RowShareLock counts, because the libraries of version 1.2 report the
+  -- effect of a step by locking the step's row. A write lock there proves nothing, because our own
+  -- claim has taken it.
   PERFORM FROM pg_locks
   WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
   AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
@@ -4369,7 +4391,8 @@ BEGIN
   IF FOUND OR NOT current_setting('track_counts')::boolean THEN
     RETURN true;
   END IF;
-  -- A write to a system catalog may have released its lock. Catalogs have OIDs below 16384.
+  -- PostgreSQL releases the lock on a system catalog right after writing to it, so pg_locks misses
+  -- such a write. We look at the statistics instead. Catalogs have OIDs below 16384.
   RETURN EXISTS (
     SELECT FROM pg_class
     WHERE oid < 16384 AND relkind = 'r'
@@ -4410,7 +4433,7 @@ BEGIN
   IF principals IS NULL THEN
     RETURN false;
   END IF;
-  -- The INSERT has no ON CONFLICT, because with Citus the caller would then need UPDATE too.
+  -- The INSERT has no ON CONFLICT, because Citus would then require the UPDATE privilege too.
   EXECUTE format('INSERT INTO %s (id) VALUES ($1)', principals) USING id;
   RETURN true;
 EXCEPTION WHEN unique_violation THEN
@@ -4434,8 +4457,9 @@ RETURNS regclass
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
-  -- The table principals is not ours if the application has created it or added columns. A row may
-  -- then be a user's account, which we must not create with the privileges of the table's owner.
+  -- Returns the table principals, or null if the application has created it or added columns. In
+  -- such a table a row may be a user's account, so we must not add rows with the owner's
+  -- privileges.
   SELECT confrelid
   FROM
     coalesce(
@@ -4460,7 +4484,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
 -- The body is standard SQL (RETURN) and not a string, so PostgreSQL resolves the functions in it
--- once, at creation. The call therefore still works after our schema is renamed.
+-- once, at creation. So its call of idempotency_own_principals still works after our schema is
+-- renamed.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_adds_as_owner()
 RETURNS boolean
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -4492,8 +4517,9 @@ FROM pg_catalog.pg_locks AS waiting
 JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
 WHERE NOT waiting.granted
 AND activity.datname = pg_catalog.current_database()
--- With Citus, a session waits for a key on a userlock. Otherwise it waits for the transaction that
--- holds the key, and has no transaction id yet, because the claim is its first write.
+-- With Citus, a wait for a key has the lock type userlock. Otherwise it is a wait for the
+-- transaction that holds the key. The waiting session then has no transaction id of its own yet,
+-- because the claim is its first write.
 AND (waiting.locktype = 'userlock'
   OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL)
 AND EXISTS (
@@ -4512,7 +4538,8 @@ COMMENT ON VIEW @extschema@.idempotency_waiting IS
 --   (draft)    the response to a preview or an autosave, which does not spend the key of its form
 --   (settled)  the response that an operator has given to a request whose outcome was unknown
 --
--- Both installations call these functions, with the privileges of their own caller.
+-- The extension and the SQL-only installation share these functions, which run with the privileges
+-- of the calling role.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_of_other_kind(
   keys regclass, principal uuid, id uuid, action text, is_step boolean)
@@ -4530,24 +4557,27 @@ BEGIN
   INTO stored, fingerprint
   USING principal, id;
 
-  -- The caller is a step, so the stored row belongs to a client's key if its action begins with a
-  -- label such as "(header) ". The rest of the action proves nothing, because the C++ library of
-  -- 1.2 stored the request's own action in the row of a step.
+  -- We are called for a step. A client can compute a step's key and send it as its own key, so the
+  -- stored row may be a client's. Such a row has a label, such as "(header) ", before its action.
+  -- We cannot tell by comparing actions, because the C++ library of 1.2 gave a step the same action
+  -- as its request.
   IF is_step THEN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
-  -- Except for the C++ library of 1.2, libraries append a space and the step's name to the action.
-  -- So if one action extends the other, the longer one belongs to a step. That can be the caller's
-  -- action too, because libraries of 1.2 pass a step's key as if it were a header.
+  -- We are called for a key from a header. The stored row is a step if its action extends the given
+  -- action: "POST /orders charge" is the step "charge" of "POST /orders". (The C++ library of 1.2
+  -- did not append the step's name.) We also test the reverse, because libraries of 1.2 pass the
+  -- key of a step as if it came from a header.
   IF action IS NOT NULL THEN
     RETURN (starts_with(stored, action || ' ')
       OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
   END IF;
 
-  -- idempotency_find_request passes no action to compare with. So we look for the request that the
-  -- stored row would be a step of: a row with the same fingerprint, whose action is the beginning
-  -- of the stored action. A row with a label, or without a space in its action, is never a step.
+  -- idempotency_find_request passes no action that we could compare with the stored action. A
+  -- step's action is its request's action, a space and the step's name. So the stored row is a step
+  -- if another row has the same fingerprint, and an action that begins the stored action. An action
+  -- without a space, or with a label such as "(header) ", is never that of a step.
   IF stored ~ labels OR strpos(stored, ' ') = 0 THEN
     RETURN false;
   END IF;
@@ -4593,7 +4623,8 @@ BEGIN
   INTO taken
   USING principal, id, fingerprint;
   IF taken.action IS NOT NULL THEN
-    -- The body goes into the draft as a string, so that the JSON null differs from no body.
+    -- The body goes into the draft as a string. Otherwise a body that is the JSON value null and a
+    -- missing body (SQL NULL) would look the same.
     draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
       'response_status', taken.response_status, 'response_body', taken.response_body::text,
       'resource_id', taken.resource_id, 'created_at', taken.created_at,
@@ -4613,8 +4644,9 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- A request without an effect, such as a validation, can come between the two clicks of a double
-  -- click. The second click has to replay, so we bring back the draft that this request replaced.
+  -- The current request had no effect, so we bring back the draft that it replaced. For example,
+  -- the first click of a double click stores a draft, and a validation request replaces that draft.
+  -- The second click still has to get a replay of the first.
   IF replaced_draft IS NOT NULL AND NOT has_effect THEN
     EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys) USING principal, id;
     EXECUTE format($query$
@@ -4661,9 +4693,9 @@ TO PUBLIC;
 -- So a new row expires at keep_until, which is no earlier than the time of the claim plus
 -- takeover_after plus unknown_outcome_ttl. The last of these settings is at least a day.
 --
--- Both installations call these functions, with the privileges of their own caller. The statements
--- here are planned anew in each call, so each installation has its own code for the usual request:
--- the claim, the mark, and the storing of the response.
+-- The extension and the SQL-only installation share these functions, which run with the privileges
+-- of the calling role. Their statements are planned anew in each call, which is too slow for the
+-- usual request. So each installation has its own code to claim, to mark, and to store a response.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_meet_attempt(
   keys regclass, principal uuid, id uuid, fingerprint bytea, attempt uuid, takeover_seconds integer,
@@ -4701,9 +4733,10 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The attempt has no mark. If it has ended with a status, any request can take the key over.
-  -- Otherwise only a request with own commits can, in two cases: the attempt is older than
-  -- takeover_after, or it is the caller's own attempt, which never got the reply to its claim.
+  -- The attempt has no mark. If its handler has responded (first_status is set), any request can
+  -- take the key over. Otherwise the caller has to use own commits, and one of two things must
+  -- hold: the attempt is older than takeover_after, or the caller is that same attempt, and repeats
+  -- its claim because the reply was lost.
   IF first_status IS NULL AND (attempt IS NULL OR NOT is_silent AND attempt <> holder.attempt) THEN
     RETURN;
   END IF;
@@ -4761,20 +4794,20 @@ COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
 'back.';
 
 -- Decides what becomes of the key when an attempt ends. The caller has locked the row of the
--- attempt. has_mark is null if that row is gone. kind says what a request in one transaction would
--- do with the response:
+-- attempt. has_mark is null if that row is gone. kind classifies the response, which matters if
+-- the handler had no effect:
 --
---   success       store it
---   page          store it if it has an effect; a redirect counts as a page
---   final_error   store it, except for a form
---   other         leave the key free
+--   success       a 2xx other than an HTML page, which is stored
+--   page          an HTML page with a 2xx, or a redirect; neither is stored
+--   final_error   an error that is stored, unless the key comes from a form
+--   other         any other error, which is not stored
 --
 -- Returns send or watch, which idempotency_close passes on as its reply, or one of these:
 --
 --   store           store the response in the attempt's row
 --   stored_before   an earlier call has stored the response, but its reply was lost
---   replaced        this attempt has lost its key or its write, so it cannot have succeeded
---   unknown         this attempt has lost a write, and may have had other effects
+--   replaced        the attempt has not succeeded: its key was taken over, or its write was lost
+--   unknown         a crash has lost one of its writes, but other effects of the attempt may remain
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
 RETURNS text
@@ -4833,8 +4866,9 @@ BEGIN
       END;
     END IF;
   ELSIF has_mark IS NULL THEN
-    -- The attempt's row is gone. Usually a retry has taken the key over. But the handler may also
-    -- have deleted its own principal, and the key with it, and then its response is still valid.
+    -- The attempt's row is gone. Usually a retry has taken the key over. But the row also
+    -- disappears if the handler deletes its own principal. In that case we send the handler's
+    -- response as usual.
     IF is_stored IS NULL AND NOT was_refused THEN
       EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
         (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
@@ -4870,8 +4904,8 @@ BEGIN
       USING principal, id;
       expiry := times ->> 'keep_until';
       IF status < 500 THEN
-        -- The outcome is known, so no operator needs the row until keep_until. It expires with its
-        -- ttl instead, but not within the next 24 hours.
+        -- keep_until is the late expiry that gives an operator time to resolve an unknown outcome.
+        -- This outcome is known, so the row expires with its ttl, but not within the next 24 hours.
         expiry := least(expiry, greatest((times ->> 'expires_at')::timestamptz,
           clock_timestamp() + interval '24 hours'));
       END IF;
@@ -4984,12 +5018,12 @@ BEGIN
     secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
   body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
 
-  -- Store the key as an unknown outcome. The row gets a new attempt id, so that a repeated
-  -- idempotency_close of this attempt does not mistake the row's mark for the lost mark.
+  -- Store the key as an unknown outcome, which is a marked row (status 101). The row gets a new
+  -- attempt id, or a repeated idempotency_close would think that this attempt still had its mark.
   --
   -- We also overwrite an unmarked row, even if a retry has claimed it meanwhile. That retry then
-  -- fails at its mark, before its write commits. A claim that a session before version 1.7 has made
-  -- has no action and no fingerprint, so we use placeholders.
+  -- fails at its mark, before its write commits. Before version 1.7, the claim did not include the
+  -- action and the fingerprint, so we use placeholders if they are missing.
   EXECUTE format($query$
     INSERT INTO %s AS k (principal_id, key, action, request_sha256, response_status, response_body,
       resource_id, created_at, expires_at)
@@ -5015,7 +5049,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_end_lost_attempt IS
 -- the caller still needs access to idempotency_keys.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_end_lost_attempt TO PUBLIC;
 -- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
--- idempotency_mark asks in both installations, because such a transaction counts as a read.
+-- Such a transaction counts as a read, so idempotency_mark does not mark its key. The extension and
+-- the SQL-only installation share this file.
 --
 -- A write keeps its lock on the table until the commit, or until its savepoint is rolled back, even
 -- if a trigger, a rule or a foreign key has made the write. So the locks name each table that was
@@ -5040,7 +5075,8 @@ BEGIN
     RETURN false; -- a write on a Citus worker takes its locks on that worker
   END IF;
 
-  -- to_regclass would raise an error for a schema that the role of the handler cannot use.
+  -- We look up the listed tables in the catalogs by hand, because to_regclass would raise an error
+  -- for a schema that the role of the handler cannot use.
   listed := ARRAY(
     SELECT (
       SELECT c.oid
@@ -5067,9 +5103,9 @@ BEGIN
     RETURN false;
   END IF;
 
-  -- A change of a system catalog, as by GRANT, keeps no lock, so we read the statistics counters.
-  -- The counters can include the session's transactions of the last seconds, which at worst causes
-  -- a needless mark.
+  -- The transaction may also have written to a system catalog, as GRANT does. Such a write keeps no
+  -- lock, so we look for it in the row counters, pg_stat_get_xact_tuples_*. They can include the
+  -- session's transactions of the last seconds, which at worst causes a needless mark.
   RETURN current_setting('track_counts')::boolean AND NOT EXISTS (
     SELECT FROM pg_class
     WHERE oid < first_user_object AND relkind = 'r'
@@ -5088,7 +5124,8 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_wrote_only TO PUBLIC;
 -- member "cookies" of the stored response, and not among its headers, so only a library that passes
 -- replay_cookies gets them.
 --
--- Both installations call these functions, with the privileges of their own caller.
+-- The extension and the SQL-only installation share these functions, which run with the privileges
+-- of the calling role.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_store_cookies(
   keys regclass, principal uuid, id uuid, headers json, response jsonb)
@@ -5146,9 +5183,10 @@ TO PUBLIC;
 -- savepoint does not check them, and SET CONSTRAINTS ALL cannot be taken back, so we check the
 -- constraints of the written tables by name. Both installations have these functions.
 --
--- In the extension, idempotency_check_deferred calls idempotency_check_by_name only if some
--- deferrable constraint is not INITIALLY DEFERRED, and is otherwise nearly free. A database without
--- any deferrable constraint gets no check at all.
+-- idempotency_check_deferred is the entry point, and idempotency_check_by_name is the check by
+-- name. The extension has two shortcuts (see extension/deferred.cpp). If no constraint is
+-- deferrable, it checks nothing. If all deferrable constraints are INITIALLY DEFERRED, it sets ALL
+-- to IMMEDIATE and back to DEFERRED, which restores their modes and is nearly free.
 
 -- This procedure has no SET clause, because the application's triggers need the handler's settings.
 -- It calls no other function of pg_idempotency, because a role without privileges on our schema
@@ -5192,8 +5230,8 @@ BEGIN
     END IF;
     EXIT WHEN cardinality(tables) = 0;
 
-    -- The plans of the next two queries are kept for the session, so they have to use indexes even
-    -- while the catalogs are small.
+    -- Force the next two queries to use indexes. Their plans are kept for the session, and a
+    -- sequential scan that suits small catalogs would become slow when the catalogs grow.
     PERFORM set_config('enable_seqscan', 'off', true),
       set_config('plan_cache_mode', 'force_generic_plan', true);
     -- An INSERT cannot break a foreign key that refers to its table, so triggers that do not fire
@@ -5211,9 +5249,10 @@ BEGIN
     EXIT WHEN cardinality(due) = 0;
     checked := checked || due;
 
-    -- In SET CONSTRAINTS, a name stands for all constraints of that name in its schema, and for
-    -- those of the partitions. So we look for the topmost constraint, which also checks a row that
-    -- moves to another partition.
+    -- A partition's constraint has a parent constraint on the partitioned table. We follow the
+    -- parents to the top, because only the topmost constraint covers a row that moves to another
+    -- partition. In SET CONSTRAINTS, a name stands for all constraints of that name in its schema,
+    -- and for their children on partitions.
     WITH RECURSIVE upwards AS (
       SELECT c.*
       FROM unnest(due) AS own (oid), LATERAL (
@@ -5259,7 +5298,8 @@ BEGIN
         NULL;
       END;
     END IF;
-    -- A constraint trigger of the application can write to more tables, so look again after one.
+    -- If we have just fired a constraint trigger of the application, it may have written to more
+    -- tables. The loop then runs again, to check the constraints of those tables.
     EXIT WHEN names.may_write IS NOT TRUE;
   END LOOP;
 
@@ -5378,11 +5418,11 @@ COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 -- Deletes keys, but skips the rows of a request that may still be running, because those rows stop
 -- a concurrent retry from repeating the work. Two kinds of rows are skipped:
 --
---   a row in progress   stays until its attempt has ended, or is a day older than takeover_after.
---                       Such a row holds no response.
---   the rows of steps   stay until their unfinished request (status 102) has begun no step for
---                       takeover_after. A request between two steps looks the same as one that was
---                       given up, so we can only go by the time.
+--   a row in progress   stays until its attempt has ended, or until takeover_after plus one day
+--                       has passed since the claim. Such a row holds no response.
+--   the rows of steps   stay while their request is unfinished (status 102), until takeover_after
+--                       has passed since its latest step began. A request between two steps looks
+--                       the same as one that was given up, so we can only go by the time.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase_keys(
   home regnamespace, principal uuid, requests uuid[], OUT erased bigint, OUT kept bigint)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -5395,16 +5435,16 @@ DECLARE
   actions text[];
   candidates record;
   steps record;
-  -- The parts of a request are its own key and the keys of its steps. These two arrays are the
-  -- columns of one list of parts.
+  -- The parts of a request are its own key and the keys of its steps. These two arrays are
+  -- parallel: part_keys[i] is a part of the request whose key is part_requests[i].
   part_requests uuid[];
   part_keys uuid[];
   silent_since timestamptz;
 BEGIN
   EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
 
-  -- Only the keys that exist now are deleted, so a request that commits its first step meanwhile
-  -- loses nothing.
+  -- List the keys first, and later delete only the listed keys. If a request commits its first step
+  -- while this function runs, the key of that step stays, so a retry does not repeat the step.
   IF requests IS NULL THEN
     EXECUTE format($query$
       SELECT coalesce(array_agg(key), '{}'), array_agg(key) FILTER (WHERE %s)
@@ -5417,9 +5457,12 @@ BEGIN
   part_keys := requests;
 
   -- Finds the steps of each request. A step's key is a version 8 UUID, hashed from the request's
-  -- key and the step's name. A step's action is the request's action, a space and that name. Both
-  -- parts can contain spaces, so we try the text after each space as a name. All guests share one
-  -- principal, so there can be many actions, and we take them in batches.
+  -- key and the step's name. A step's action is the request's action, a space and that name. The
+  -- action and the name can contain spaces themselves, so we try the text after each space as a
+  -- name.
+  --
+  -- The work grows with the number of actions times the number of requests, so we take the actions
+  -- in batches. There can be very many actions, because all guests share one principal.
   FOR actions IN EXECUTE format($query$
     SELECT array_agg(action)
     FROM (
@@ -5430,8 +5473,8 @@ BEGIN
     GROUP BY batch$query$, home)
     USING principal, cardinality(requests)
   LOOP
-    -- This statement reads no table, because Citus would then run it on a worker, which lacks the
-    -- grants on our functions.
+    -- This statement must not read a table. If it did, Citus would run it on a worker, which lacks
+    -- the grants on our functions.
     EXECUTE format($query$
       WITH step AS (
         SELECT DISTINCT substr(action, place + 1) AS name
@@ -5529,9 +5572,9 @@ BEGIN
       HINT = 'Call the function as a member of idempotency_app.';
   ELSIF has_policies AND NOT (
     -- Under row-level security, we go on only for the table's owner, who could switch the policies
-    -- off anyway. The function sets app.principal to each principal in turn. That shows all keys of
-    -- the principal if no policy is restrictive, and at least one policy allows every row or tests
-    -- only app.principal.
+    -- off anyway. We will set app.principal to each principal in turn, and must then see all of its
+    -- keys. So this query also requires that no policy is restrictive, and that at least one policy
+    -- allows every row or tests only app.principal.
     SELECT coalesce(
       bool_and(polpermissive AND pg_has_role(relowner, 'USAGE'))
         AND bool_or(polcmd = '*' AND (condition = 'true'
@@ -5618,14 +5661,15 @@ COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
 'Internal: whether the table of keys would refuse a key of this principal.';
 
 -- Raises an error if a retry could run the handler again after the handler has deleted its own
--- principal. claim is the value that idempotency_open has returned, or null if the caller does not
--- get that value, as with idempotency_complete.
+-- principal. claim is the result of idempotency_open. It is null if we are called from a function
+-- that has no such argument, such as idempotency_complete.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_no_retry(
   home regnamespace, principal uuid, claim jsonb)
 RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- idempotency_add_principal is called only on trial here, so hide its warning if it fails.
+-- We call idempotency_add_principal only to see whether it works, and roll the call back. So hide
+-- the warning that it gives if it fails.
 SET client_min_messages = error
 AS $$
 DECLARE
@@ -5962,7 +6006,8 @@ DECLARE
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
   our_version text := current_setting('idempotency_migrate.version');
-  -- installed_version is null before 1.4, and such an installation is older in any case.
+  -- Installations before 1.4 do not record their version, so installed_version is null. The test
+  -- below then rightly treats them as not newer than our_version.
   installed_version text := (
     SELECT conname
     FROM pg_constraint
@@ -6008,12 +6053,13 @@ BEGIN
   IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
-    -- Builds from before 1.0 had other functions, and no update script starts from them.
+    -- The extension has a function with this signature since 1.0. An earlier build has to be
+    -- replaced, because no update script starts from it.
     is_current := to_regprocedure(home || '.idempotency_begin_request'
       '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
     IF NOT is_current THEN
-      -- Forget the old functions, so that keep_privileges.sql does not copy their privileges, which
-      -- had another meaning in those builds.
+      -- The installed functions are from before 1.0, when a grant on them had another meaning.
+      -- Empty the list of old objects, so that keep_privileges.sql does not copy their grants.
       SET LOCAL idempotency_migrate.before = '[]';
     END IF;
   ELSIF string_to_array(installed_version, '.')::integer[]
@@ -6027,9 +6073,9 @@ BEGIN
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
-      -- We also replace the functions if the cleanup's function has another owner than the table of
-      -- keys, and the caller has the privileges of both owners, so that the update can correct the
-      -- owner.
+      -- idempotency_delete_expired should belong to the owner of the table of keys. If it does not,
+      -- we replace the functions, which corrects the owner. That works only if the caller has the
+      -- privileges of both owners.
       AND NOT EXISTS (
         SELECT FROM pg_proc AS p, pg_class AS c
         WHERE p.oid = to_regprocedure(home || '.idempotency_delete_expired(integer)')
@@ -6043,13 +6089,14 @@ BEGIN
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;
--- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. If we
--- switch between the extension and the SQL-only installation, a request that has begun with the old
--- functions fails, and has to run again.
+-- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. A
+-- request may have begun with the old functions before it waits. If we switch between the extension
+-- and the SQL-only installation, such a request fails, and has to run again.
 --
 -- While a statement waits for this lock, all new requests queue up behind it, and during a dump
--- that could last for hours. So each try is short, and the next try comes when the transactions
--- that were in the way have ended. The caller's lock_timeout limits all tries together.
+-- that could last for hours. So we try to lock with a short timeout, and try again when the
+-- transactions that were in the way have ended. The caller's lock_timeout limits all tries
+-- together.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
@@ -6086,8 +6133,9 @@ BEGIN
       JOIN pg_database AS d ON d.oid = database
       WHERE datname = current_database() AND relation = keys
       AND pid IS DISTINCT FROM pg_backend_pid());
-    -- We stop waiting for a transaction that itself waits for a lock, because it may be waiting for
-    -- us. PostgreSQL finds such a deadlock only while we try to lock the table.
+    -- Sleep until the transactions that hold the table have ended. Do not wait for a transaction
+    -- that itself waits for a lock, because we may hold that lock. PostgreSQL cannot detect that
+    -- deadlock while we sleep, but only when we try to lock the table again.
     WHILE clock_timestamp() < deadline AND EXISTS (
       SELECT FROM pg_locks
       WHERE virtualtransaction = ANY (holders)
@@ -6096,7 +6144,8 @@ BEGIN
     LOOP
       PERFORM pg_sleep(0.1);
     END LOOP;
-    -- Each try waits longer, because slow requests that overlap never let a short try succeed.
+    -- Wait longer for the table lock next time. If slow requests overlap, the table is never free,
+    -- so a short wait would always fail.
     patience := least(2 * patience, '1 minute');
   END LOOP;
 END
@@ -6109,8 +6158,8 @@ DECLARE
   installed text := current_setting('idempotency_migrate.installed');
   is_update boolean := installed = 'portable'
     AND current_setting('idempotency_migrate.wanted', true) IS NOT DISTINCT FROM 'portable';
-  -- Programs use these objects, so an update replaces them in place, and does not drop them. Each
-  -- name lacks its prefix idempotency_.
+  -- These objects are the public API that applications use, so an update replaces them in place,
+  -- and does not drop them. Each name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
     complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
     has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release, resolve,
@@ -6136,9 +6185,11 @@ BEGIN
         oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
       WHERE is_ours
       AND (substr(name, length('idempotency_') + 1) <> ALL (released)
-        -- In 1.0, this signature was an internal function. Today's public one has two arguments.
+        -- The list "released" spares public objects by name. This function of 1.0 was internal, and
+        -- only shares its name with a public function, so drop it too.
         OR signature = 'idempotency_key_of_header(text)'
-        -- The caller cannot replace the object of another role, but the schema's owner can drop it.
+        -- Drop an object of another role too. The caller cannot replace such an object, but may
+        -- drop it if the caller owns the schema.
         OR NOT pg_has_role(owner, 'USAGE'))
       ORDER BY array_position('{TRIGGER, VIEW, ROUTINE, TYPE}', kind), oid DESC
     LOOP
@@ -6215,8 +6266,9 @@ BEGIN
   END IF;
 END
 $$;
--- Creates or replaces the SQL-only installation, lists its objects, and gives them to the owner of
--- the table idempotency_keys. It reads these settings, whose names begin with idempotency_migrate:
+-- Creates or replaces the SQL-only installation, and gives its objects to the owner of the table
+-- idempotency_keys. It also creates the function idempotency_objects, which lists those objects. It
+-- reads two settings with the prefix "idempotency_migrate.":
 --
 --   portable        the SQL of that installation
 --   portable_hash   a hash of that SQL, which tells one build from another
@@ -6389,7 +6441,8 @@ DECLARE
 BEGIN
   IF installed = 'portable' AND wanted = 'extension' AND settings IS NOT NULL THEN
     FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
-      CONTINUE WHEN of_database ? name; -- a value from ALTER DATABASE keeps its precedence
+      -- A value that ALTER DATABASE has set wins over the value in the table idempotency_settings.
+      CONTINUE WHEN of_database ? name;
       EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
       SET LOCAL idempotency_migrate.changes =
         'the settings hold in new connections, so let your services reconnect';
@@ -6403,7 +6456,8 @@ BEGIN
   END IF;
 END
 $$;
--- Adds the tables, roles and privileges that are missing, and notes all changes.
+-- Adds the tables, roles and privileges that are missing. The setting idempotency_migrate.changes
+-- gets a line for each addition, and for replaced functions, so that migrate can print them.
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -6430,9 +6484,9 @@ BEGIN
 END
 $$;
 -- Deletes the copy of the keys that Citus leaves on the coordinator when it distributes the table,
--- because neither the cleanup nor idempotency_erase reaches that copy. This file runs in every
--- update, because the migration tool goose and earlier versions of migrations/migrate left the
--- copy.
+-- because neither the cleanup nor idempotency_erase reaches that copy. The table may have been
+-- distributed by a tool that does not delete the copy: goose, or an earlier version of
+-- migrations/migrate. So this file runs in every update.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
@@ -6470,8 +6524,9 @@ DECLARE
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
-  -- An INSERT runs the table's defaults and CHECK constraints with the caller's privileges. So we
-  -- also skip the test request unless the table's owner has those privileges anyway.
+  -- The table's owner could put code into a default or a CHECK constraint, and our INSERT would run
+  -- that code with the caller's privileges. So we run the test request only if the owner is a
+  -- member of the caller's role, and thus has nothing to gain.
   is_trusted boolean := (
     SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
 BEGIN
@@ -6488,8 +6543,9 @@ BEGIN
     EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
     RAISE transaction_rollback;
   EXCEPTION
-    -- Both errors mean success. The test's random principal does not exist, but PostgreSQL checks
-    -- the foreign key last, so the table had accepted the key by then. The rollback is our own.
+    -- Both errors mean that the trial claim above has worked. Its random principal does not exist,
+    -- but PostgreSQL checks the foreign key last, after the table has accepted the key. We raise
+    -- transaction_rollback ourselves, to undo the trial.
     WHEN foreign_key_violation OR transaction_rollback THEN
       NULL;
     -- The table's owner may lack EXECUTE on the extension's functions, which is not a fault.
