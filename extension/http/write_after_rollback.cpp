@@ -59,8 +59,8 @@ void on_transaction_event(XactEvent event, void*) {
             break;
         case XACT_EVENT_COMMIT:
         case XACT_EVENT_PREPARE:
-            // A commit without idempotency_close is fine: another function, such as idempotency_complete, has completed
-            // the key, or the commit would have failed.
+            // A commit without idempotency_close is fine. A key in progress cannot commit, so another function, such as
+            // idempotency_complete, must have completed the key.
             if (state == State::in_handler) {
                 state = State::no_handler;
             }

@@ -54,9 +54,9 @@ Error transaction_has_ended() {
             "Throw an exception to roll back, and call commit() to commit."};
 }
 
-void make_ready(PGconn* connection, TimePoint deadline) {
-    if (!state_of(connection).request) {  // else its user is the handler that has called us
-        skip_unread_results(connection, deadline);
+void make_ready(PGconn* lent, TimePoint deadline) {
+    if (!state_of(lent).request) {  // else its user is the handler that has called us
+        skip_unread_results(lent, deadline);
     }
 }
 

@@ -178,7 +178,7 @@ struct RequestScope {
 
 /// Discards any results that the connection's previous user has left unread. Call make_ready() on each connection that
 /// you get from a ConnectionSource.
-void make_ready(PGconn* connection, TimePoint deadline);
+void make_ready(PGconn* lent, TimePoint deadline);
 
 /// Returns the error (SQLSTATE 25P01) with which we refuse a statement after its transaction has ended.
 [[nodiscard]] Error transaction_has_ended();

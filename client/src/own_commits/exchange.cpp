@@ -283,8 +283,8 @@ Next Exchange::Machine::closed() {
     return respond(std::move(outcome_.response));
 }
 
-/// Whether the handler has failed with a 5xx after its key was marked, so that the outcome is unknown. For a marked
-/// key, idempotency_close replies "send". It replies "watch" if PostgreSQL has lost the mark, so we also check
+/// Whether the handler has failed with a 5xx after its key was marked, so that the outcome is unknown. Usually the
+/// reply "send" of idempotency_close shows the mark. But PostgreSQL can have lost the mark in a crash, so we also check
 /// Attempt::Notes::has_mark, which records in this process that the mark was committed.
 bool Exchange::Machine::has_failed_after_mark(const store::Result& closed) const {
     const int status = outcome_.response.status;
