@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import random
 import statistics
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,7 +16,8 @@ from services import Service, running_service
 from tables import Figure, Metric, Setting, Variant
 
 BURST = 0.15  # seconds until the next variant has its turn
-WARM_UP = 0.3  # seconds of load before a service is measured
+LEAD_IN = 0.03  # seconds of load before each burst, while the caches fill. They do not count.
+WARM_UP = 0.3  # seconds of load before a variant is measured
 WARM_UP_OF_NODE = 6.0  # it compiles for that long
 
 Cost = dict[Metric, float]  # of a request. Times are seconds.
@@ -38,14 +40,21 @@ class Dependencies:
 
 class Run:
     def __init__(
-        self, server: Server, needs: Dependencies, stack: contextlib.ExitStack, is_trial: bool
+        self,
+        server: Server,
+        needs: Dependencies,
+        stack: contextlib.ExitStack,
+        is_trial: bool,
+        seed: int,
     ) -> None:
         self._server = server
         self._needs = needs
         self._stack = stack
         self._is_trial = is_trial
+        self._random = random.Random(seed)
         self._databases: dict[str, Database] = {}
-        self._services: dict[tuple[str, str, Database, bool], Service] = {}
+        self._services: dict[tuple[str, str, Database, bool, bool], Service] = {}
+        self._warm: set[tuple[Variant, int]] = set()  # with the pid of the variant's service
 
     def measure(self, figures: list[Figure]) -> dict[Figure, Result]:
         results: dict[Figure, Result] = {}
@@ -59,13 +68,23 @@ class Run:
         """Returns the costs in each round. Noise that lasts for a round meets all variants."""
         self._server.configure("synchronous_commit", "on" if setting.waits_for_disk else "off")
         for variant in variants:
+            self._warm_up(variant, setting)
             if variant.keys == "new":
                 self._check_that_a_retry_does_not_write(variant, setting)
             self._burst(variant, setting, BURST)  # it makes plans, and fills caches
-        # Each variant warms the caches of the CPU for the next one, so the order changes.
-        orders = itertools.cycle([variants, variants[::-1]])
-        rounds = itertools.islice(orders, 1 if self._is_trial else setting.rounds)
-        return [{one: self._burst(one, setting, BURST) for one in order} for order in rounds]
+        return [
+            {one: self._burst(one, setting, BURST) for one in self._shuffled(variants)}
+            for _ in range(1 if self._is_trial else setting.rounds)
+        ]
+
+    def _shuffled(self, variants: list[Variant]) -> list[Variant]:
+        """Returns a new order, because a burst can depend on the burst before it.
+
+        The variants of a library stay together, so that each runs close to its baseline.
+        """
+        order = self._random.sample(variants, len(variants))
+        libraries = [variant.library for variant in order]
+        return sorted(order, key=lambda variant: libraries.index(variant.library))
 
     def _database_of(self, variant: Variant) -> Database:
         is_django = variant.library.startswith("Django")
@@ -79,15 +98,21 @@ class Run:
 
     def _service_of(self, variant: Variant, setting: Setting) -> Service:
         """Each way has a process of its own, because a package can slow down the whole process."""
-        key = (variant.library, variant.way, self._database_of(variant), setting.delay > 0)
+        service = (variant.library, variant.way, self._database_of(variant), setting.delay > 0)
+        key = (*service, variant.is_copy)
         if key not in self._services:
             needs = self._needs
-            starting = running_service(*key, setting.clients, needs.python, needs.variables)
+            starting = running_service(*service, setting.clients, needs.python, needs.variables)
             self._services[key] = self._stack.enter_context(starting)
-            is_node = variant.library in ("Express", "postgres.js")
-            compiles = is_node and not self._is_trial
-            self._burst(variant, setting, WARM_UP_OF_NODE if compiles else WARM_UP)
         return self._services[key]
+
+    def _warm_up(self, variant: Variant, setting: Setting) -> None:
+        """Warms each variant of a process, because replays and keyless requests run other code."""
+        key = (variant, self._service_of(variant, setting).process.pid)
+        if key not in self._warm:
+            self._warm.add(key)
+            compiles = variant.library in ("Express", "postgres.js") and not self._is_trial
+            self._burst(variant, setting, WARM_UP_OF_NODE if compiles else WARM_UP)
 
     def _check_that_a_retry_does_not_write(self, variant: Variant, setting: Setting) -> None:
         """A service that ignored its keys would look cheap."""
@@ -115,6 +140,7 @@ class Run:
             clients = [stack.enter_context(service.connect()) for _ in range(setting.clients)]
             for client in clients:  # a first request also pays for the new connection
                 client.ask(next(requests))
+            load.keep_busy(clients, requests, LEAD_IN)
             cpu_before = processes.cpu_seconds(pids)
             latencies = load.keep_busy(clients, requests, seconds)
             cpu_after = processes.cpu_seconds(pids)
@@ -125,9 +151,9 @@ class Run:
 
 
 def variants_of(figures: list[Figure]) -> list[Variant]:
-    """Each variant once, and close to its baseline."""
+    """Each variant and each baseline once."""
     variants = [one for figure in figures for one in (figure.variant.baseline(), figure.variant)]
-    return sorted(dict.fromkeys(variants), key=lambda variant: variant.library)
+    return list(dict.fromkeys(variants))
 
 
 def path_of(variant: Variant, setting: Setting) -> str:

@@ -24,6 +24,7 @@ def median_and_range(numbers: list[float], digits: int) -> str:
 def text_of_cell(cell: str | Figure, runs: Runs) -> str:
     if isinstance(cell, str):
         return cell
+    runs = [run for run in runs if cell in run]
     if cell.metric == "round trips":
         last = runs[-1][cell]
         return f"{last.times * last.baseline:.0f} for {last.baseline:.0f}"
@@ -39,10 +40,10 @@ def text_of_table(rows: list[Row], runs: Runs) -> str:
 
 def baselines(runs: Runs) -> str:
     figures = {one.variant.library: one for one in runs[0] if one.setting == TYPICAL}
-    costs = [
-        f"{statistics.median(run[figure].baseline for run in runs) * 1000:.1f} ms in {library}"
-        for library, figure in figures.items()
-    ]
+    costs = []
+    for library, figure in figures.items():
+        seconds = statistics.median(run[figure].baseline for run in runs if figure in run)
+        costs.append(f"{seconds * 1000:.1f} ms in {library}")
     return f"Without a key, the CPU time of the typical request is {', '.join(costs)}."
 
 

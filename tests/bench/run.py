@@ -40,6 +40,8 @@ PYTHON_PACKAGES = [
     *("django-idempotency-key", "redis[hiredis]"),
 ]
 NODE_PACKAGES = ["express-idempotency", "express-idempotency-redis-adapter", "./client/node"]
+RUNS = 9  # README.md says how we chose this number
+FULL_RUNS = (1, 4, 7)  # the other runs measure only the variants of the first table
 CPUS = sorted(os.sched_getaffinity(0))
 BEGIN = time.monotonic()
 
@@ -118,6 +120,8 @@ def main(is_trial: bool) -> None:
     if is_trial:
         folder = shutil.copytree(folder, BUILD / "benchmarks", dirs_exist_ok=True)
     figures = [figure for rows in TABLES.values() for figure in figures_of(rows)]
+    main_cases = {(figure.variant, figure.setting) for figure in figures_of(TABLES["peers"])}
+    main_figures = [one for one in figures if (one.variant, one.setting) in main_cases]
     runs = []
     with contextlib.ExitStack() as stack:
         # Not in /tmp, which can be in memory. A commit has to wait for a disk.
@@ -126,11 +130,14 @@ def main(is_trial: bool) -> None:
         needs = set_up_dependencies(work, stack)
         measured_with = origin(needs.python, reserve_huge_pages(stack))
         # How fast a process is also depends on where its memory lies. So all start several times.
-        for number in range(1, 2 if is_trial else 4):
+        for number in range(1, (2 if is_trial else RUNS) + 1):
             say(f"run {number}")
+            chosen = figures if number in FULL_RUNS else main_figures
             with server_on_its_own_cpu(work / "c") as server, contextlib.ExitStack() as services:
-                runs.append(Run(server, needs, services, is_trial).measure(figures))
-            write_page(folder / "README.md", runs, f"Runs: {number}. {measured_with}")
+                runs.append(Run(server, needs, services, is_trial, seed=number).measure(chosen))
+            full_runs = sum(one <= number for one in FULL_RUNS)
+            counts = f"Runs: {number} for the first table, and {full_runs} for the second."
+            write_page(folder / "README.md", runs, f"{counts}\n{measured_with}")
     say(f"wrote {folder}")
 
 

@@ -17,6 +17,7 @@ class Variant:
     mode: Literal["autocommit", "transaction"] = "autocommit"
     is_sql_only: bool = False
     keys: Literal["new", "repeated", "none"] = "new"
+    is_copy: bool = False  # a second process, although another variant has the same service
 
     def baseline(self) -> "Variant":
         """The same service and handler, without a key and without any library for keys."""
@@ -37,7 +38,7 @@ class Setting:
     rounds: int = 4
 
 
-TYPICAL = Setting(rounds=10)
+TYPICAL = Setting(rounds=8)
 FAR = Setting(clients=1, delay=0.0005, waits_for_disk=True, rounds=2)
 
 
@@ -97,6 +98,9 @@ def loads(title: str, variant: Variant) -> Row:
 
 ATOMIC = [EXPRESS, DJANGO, STAGE, LIBPQXX]
 OWN_COMMITS = [replace(one, way=OWN) for one in (EXPRESS, DJANGO, LIBPQXX)]
+WITHOUT_KEY = [replace(one, keys="none") for one in (*OWN_COMMITS, STAGE)]
+# The true factor of these variants is 1, so their row shows the error of the method.
+COPIES_OF_BASELINES = [replace(one.baseline(), is_copy=True) for one in WITHOUT_KEY]
 ONCE = "writes exactly once"
 AT_MOST_ONCE = "never repeats a write, but may not finish"
 REFUSED = "is refused"
@@ -127,11 +131,8 @@ TABLES: dict[str, list[Row]] = {
         peers("**Own commits**, managed server", AT_MOST_ONCE, on_managed_server(OWN_COMMITS)),
         peers("**`AtMostOnce`**, managed server", REFUSED, on_managed_server([MARKS_FIRST])),
         peers("Our replay", "", [replace(one, keys="repeated") for one in ATOMIC]),
-        peers(
-            "Our library, but no key",
-            "",
-            [replace(one, keys="none") for one in (*OWN_COMMITS, STAGE)],
-        ),
+        peers("Our library, but no key", "", WITHOUT_KEY),
+        peers("A copy of the baseline", "", COPIES_OF_BASELINES),
     ],
     "loads": [
         [
