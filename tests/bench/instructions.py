@@ -192,6 +192,12 @@ def copy_of(installation: str) -> str:
     return name
 
 
+def total_of(dump: str) -> int:
+    """The instructions in a file that callgrind has written."""
+    counts = pathlib.Path(dump).read_text()
+    return int(re.findall(r"^(?:totals|summary): (\d+)", counts, re.MULTILINE)[0])
+
+
 def count(way: Way, database: str, prefix: str, requests: int) -> int:
     """Instructions per request."""
     small = (REQUEST_BODY, orders(1).encode())
@@ -204,8 +210,7 @@ def count(way: Way, database: str, prefix: str, requests: int) -> int:
             bodies = small if number < -FULL_SIZE_WARM_UP else full_size
             way.send(connection, Request(USERS[number % len(USERS)], new_key(), *bodies))
         connection.execute("SELECT pg_conf_load_time()")
-        counts = pathlib.Path(f"{prefix}.{connection.info.backend_pid}.1").read_text()
-    return int(re.findall(r"^(?:totals|summary): (\d+)", counts, re.MULTILINE)[0]) // requests
+        return total_of(f"{prefix}.{connection.info.backend_pid}.1") // requests
 
 
 def installations_of(way: Way) -> list[str]:

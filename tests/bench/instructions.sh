@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Counts the instructions that the server runs for a request, in each way of instructions.py. Prints a table with thousands per request.
 # Run it by hand: tests/bench/instructions.sh [REQUESTS [PATTERN-OF-WAYS]]. PROFILES=FOLDER keeps the files of callgrind.
+# With REQUESTS services [PATTERN-OF-LIBRARIES], it runs without_key.py, after the build of make bench.
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh valgrind python3-psycopg >&2
@@ -27,7 +28,11 @@ until pg_isready --quiet; do
   kill -0 $! || { tail "$cluster/log" && exit 1; }
   sleep 0.2
 done
-/usr/bin/python3 tests/bench/instructions.py "$cluster/counts" "${1:-100}" "${2:-.}"
+if [ "${2:-}" = services ]; then
+  /usr/bin/python3 tests/bench/without_key.py "$cluster" "$1" "${3:-.}"
+else
+  /usr/bin/python3 tests/bench/instructions.py "$cluster/counts" "${1:-100}" "${2:-.}"
+fi
 stop_server
 wait
-[ -z "${PROFILES:-}" ] || cp "$cluster"/counts.*.1 "$PROFILES"
+[ -z "${PROFILES:-}" ] || cp "$cluster"/counts.*.[1-4] "$PROFILES"

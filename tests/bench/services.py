@@ -21,7 +21,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -121,8 +121,12 @@ def running_service(
     connections: int,
     python: str = "/usr/bin/python3",
     variables: dict[str, str] | None = None,
+    wrapper: Sequence[str] = (),
 ) -> Iterator[Service]:
-    """It does not wait for the service, so that several can start at once."""
+    """It does not wait for the service, so that several can start at once.
+
+    The wrapper is a command that runs the service, such as valgrind.
+    """
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         proxy = None
@@ -150,7 +154,7 @@ def running_service(
         }
         log = folder / "log"
         with log.open("w") as output:
-            command = command_of(library, connections, python)
+            command = [*wrapper, *command_of(library, connections, python)]
             process = subprocess.Popen(
                 command, cwd=folder, env=environment, stdout=output, stderr=output
             )
