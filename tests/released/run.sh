@@ -175,3 +175,23 @@ test_that '1.6: AtMostOnce in C++' at_most_once
 run_commands "$added/commands"
 targets='begin-version freeze-version'
 test_nothing '1.6: make has its targets' "$(unknown_targets)"
+
+# Version 1.7 added reports for operators, ResponseOfException, and the member detail of events.
+# The suites released_middleware.go and released_middleware.java run its programs in Go and Java.
+added=$PWD/tests/released/1.7
+for database in exceptions events reports; do new_database "$database" migrations; done
+exceptions() {
+  compile_with_a_driver "$added/at_most_once.cpp" "$work/exceptions" idempotency &&
+    PGDATABASE=exceptions "$work/exceptions"
+}
+test_that '1.7: ResponseOfException and unknown outcomes in C++' exceptions
+cp "$added/options.mjs" "$work/node"
+test_that '1.7: the events of the Node package' env PGDATABASE=events node "$work/node/options.mjs"
+test_that '1.7: the events of the Python package' env PGDATABASE=events PYTHONPATH=client/python \
+  PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
+test_that '1.7: the events of the gem' env --chdir "$work/rails" PGDATABASE=events \
+  RUBYLIB="$PWD/client/ruby/lib" ruby "$added/options.rb"
+psql --no-psqlrc --quiet --dbname reports --file "$added/tests/regress/helpers.sql"
+run_commands "$added/commands"
+targets='record-release'
+test_nothing '1.7: make has its target' "$(unknown_targets)"

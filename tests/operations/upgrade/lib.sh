@@ -88,9 +88,11 @@ is_like() { # FRESH-DATABASE DATABASE
 
 # Formats 2 and 3: three services store redirects, forms, uploads, and requests in steps. Those of 1.3 also have tenants, guests and binary bodies.
 # Those of 1.4 have own commits and cookies, and those of 1.5 have keys that are text and headers that are not UTF-8.
+# Those of 1.7 have keys that an operator has resolved.
 . tests/released/1.3/stored/requests.sh
 . tests/released/1.4/stored/requests.sh
 . tests/released/1.5/stored/requests.sh
+. tests/released/1.7/stored/requests.sh
 create_effects() { sql "$1" 'CREATE TABLE effects (id serial PRIMARY KEY, name text)'; } # DATABASE
 use_packages() {                                                                         # FOLDER: has the folders node, python and ruby
   rm -rf "$work/node" && mkdir "$work/node"
@@ -159,4 +161,8 @@ finished_the_rest_1_4() { # DATABASE
 finished_the_rest_1_5() { # DATABASE
   [ "$(grep -c ' /payments?temporary 201 ' "$work/retries")" = 3 ] &&
     is '8|3' "$1" "SELECT count(*), count(*) FILTER (WHERE name ~ 'payment') FROM effects"
+}
+finished_the_rest_1_7() { # DATABASE
+  [ "$(grep -cE ' /refunds (201|303) .* replay=true ' "$work/retries")" = 6 ] &&
+    is 6 "$1" 'SELECT count(*) FROM effects'
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Databases with the SQL of each released version get this one, in both installations. Every stored key replays, and the result is like a new installation.
-# Called by tests/run.sh. It compiles no old commit: the rows that versions 1.2 to 1.5 stored are in tests/released.
+# Called by tests/run.sh. It compiles no old commit, because the stored rows are in tests/released.
 . "$(dirname "$0")/lib.sh"
 
 goose_table='CREATE TABLE goose_db_version (id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
@@ -105,6 +105,21 @@ for old in 1.4 1.5; do
     test_that "$name: the responses of its services replay, and payments go on or stay unknown" goes_on "$database" "$stored/responses"
   done
 done
+
+# No update begins at the current version, so its keys go into a new installation.
+current_keys_replay() { # extension|portable
+  local database=${1}_current
+  new_database "$database" && migrations/migrate "$1" "dbname=$database" &&
+    create_effects "$database" &&
+    psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" &&
+    goes_on "$database" "$stored/responses"
+}
+if [ -d "tests/released/$version/stored" ]; then
+  use_services "$version"
+  for installation in extension portable; do
+    test_that "$installation $version: its stored keys replay" current_keys_replay "$installation"
+  done
+fi
 
 recorded_keys_replay() {
   mkdir "$work/recorded"
