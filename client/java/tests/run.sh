@@ -17,6 +17,8 @@ tests/support/packages.sh python3-pytest
 start_protocol_server test "${INSTALLATION:-extension}"
 if [ "${1:-}" = released ]; then
   test_that 'java: the keys of the filter of 1.6' run_pytest "$here/released_test.py" "${@:2}"
+  test_that 'java: the names of 1.7' java -cp "$work/java/*" tests/released/1.7/java/Main.java \
+    "jdbc:postgresql://127.0.0.1:$port/test?user=service" "$work/tomcat"
 else
   test_that 'java: google-java-format' finds_nothing "$here/format.sh"
   test_that 'java: the package' run_pytest "$here" --ignore "$here/released_test.py" "$@"

@@ -67,6 +67,9 @@ test_beside_the_release() {
   cp tests/released/1.6/client/examples/languages/at_most_once.go "$work/go/upgrade"
   go -C "$work/go" mod edit -replace "pg-idempotency/idempotency=$PWD/client/go"
   test_that 'the file and the database of 1.6' go_test "$work/go" -tags released ./upgrade
+  cp -r tests/released/1.7/go "$work/go/released_1_7"
+  test_that '1.7: the public names of the package' \
+    env PGDATABASE=shop go -C "$work/go" run -race ./released_1_7
 }
 
 start_server
