@@ -7,14 +7,21 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <cstdlib>
 #include <stdexcept>
 #include <utility>
 
 #include "test_database.hpp"
 
+/// The crash suite names a copy, because it runs as a user who may not be able to enter the build folder.
+static std::string program() {
+    const char* const copy = std::getenv("ORDERS_SERVER");
+    return copy != nullptr ? copy : BUILD_FOLDER "/orders_server";
+}
+
 OrdersServer::OrdersServer(const std::string& conninfo, std::vector<std::string> options, int port) {
     const std::string listen = "127.0.0.1:" + std::to_string(port);
-    std::vector<std::string> words{BUILD_FOLDER "/orders_server", "--conninfo", conninfo, "--listen", listen};
+    std::vector<std::string> words{program(), "--conninfo", conninfo, "--listen", listen};
     words.insert(words.end(), options.begin(), options.end());
     std::vector<char*> arguments;
     for (std::string& word : words) {

@@ -13,6 +13,7 @@ tests/support/cluster.sh as "$cluster" "$bindir/pg_ctl" --pgdata="$cluster/data"
 mkdir "$cluster/tests"
 cp "$build/tests/crash_tests" "$cluster/tests"
 cp "$build/orders_server" "$cluster"
-tests/support/cluster.sh as "$cluster" env TMPDIR="$cluster" "$cluster/tests/crash_tests" "$bindir" "$cluster" 2>"$work/log" || failed=1
+tests/support/cluster.sh as "$cluster" env TMPDIR="$cluster" ORDERS_SERVER="$cluster/orders_server" \
+  "$cluster/tests/crash_tests" "$bindir" "$cluster" 2>"$work/log" || failed=1
 # The orders server's own words, but for those about a database that is away.
 [ "$failed" = 0 ] || grep -E '^[a-z_.]+: ' "$work/log" | grep -vE ': (08001|08006|57P0[0-9]): ' | tail -n 20 || true
