@@ -58,6 +58,7 @@ type_command() { # COMMAND
     'make '* | 'sudo make '*) (cd "$project" && eval "make --dry-run ${command#*make }") >/dev/null ;;
     # These need a fresh machine, and tests/packaging/first_hour.sh types them.
     'sudo '* | 'docker '*) ;;
+    'micromamba '*) ;; # tests/packaging/without_root_test.py types this one
     'createdb shop') createdb shop && sql shop 'CREATE EXTENSION pg_cron' ;;
     'pip install '*)
       eval "/usr/bin/python3 -m pip install --no-index --no-build-isolation --no-deps --target '$work/site' ${command#pip install }"
