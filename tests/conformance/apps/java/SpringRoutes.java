@@ -116,6 +116,7 @@ class SpringRoutes {
   @PostMapping("/timeout")
   DeferredResult<String> timeout() {
     order();
-    return new DeferredResult<>(1L);
+    // On a busy machine, Jetty can miss a timeout of one millisecond, also without a key.
+    return new DeferredResult<>(500L);
   }
 }
