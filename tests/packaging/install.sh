@@ -70,7 +70,7 @@ tools() {
     "$tool/$name" --help && [ -e "$work/root/usr/share/man/man1/$name.1" ] || return 1
   done
 }
-migrations() { diff -r migrations "$work/root/usr/share/idempotency/migrations" && diff -r -x 'pg_idempotency*' -x partitions.sql -x update.sql -x released -x '*.sh' sql "$work/root/usr/share/idempotency/sql" && "$work/root/usr/share/idempotency/migrations/migrate" lint; }
+migrations() { diff -r migrations "$work/root/usr/share/idempotency/migrations" && diff -r -x 'pg_idempotency*' -x partitions.sql -x update.sql -x released -x '*.sh' -x README.md sql "$work/root/usr/share/idempotency/sql" && "$work/root/usr/share/idempotency/migrations/migrate" lint; }
 
 # PGXN's specification 1.0.0: what it requires, in the forms that it requires.
 meta_json() {
