@@ -46,6 +46,16 @@ class Machine:
         self.add("dpkg-query", "exit 1")
         self.add("apt-cache", f"echo '  Candidate: {cmake}\n  Depends: postgresql-{postgresql}'")
 
+    def hide_from_pkg_config(self, module: str) -> None:
+        self.add("pkg-config", f'[ "$2" != {module} ] && {shutil.which("pkg-config")} "$@"')
+
+    def add_cmake_package(self, name: str, target: str) -> None:
+        prefix = self.folder / "my libraries"
+        config = prefix / f"lib/cmake/{name}/{name}Config.cmake"
+        config.parent.mkdir(parents=True)
+        config.write_text(f"add_library({name}::{target} INTERFACE IMPORTED)\n")
+        self.environment["CMAKE_PREFIX_PATH"] = str(prefix)
+
     def calls_of(self, program: str) -> list[str]:
         calls = (self.folder / "calls").read_text() if (self.folder / "calls").exists() else ""
         return [call for call in calls.splitlines() if call.startswith(f"{program} ")]
@@ -69,14 +79,26 @@ def test_a_complete_machine_needs_neither_apt_nor_sudo(machine: Machine) -> None
 
 
 def test_a_library_needs_only_its_cmake_package(machine: Machine) -> None:
-    machine.add("pkg-config", "exit 1")
+    machine.hide_from_pkg_config("cpp-httplib")
     assert "the library cpp-httplib" in machine.provide("libcpp-httplib-dev").stderr
 
-    package = machine.folder / "my libraries/lib/cmake/httplib"
-    package.mkdir(parents=True)
-    (package / "httplibConfig.cmake").touch()
-    machine.environment["CMAKE_PREFIX_PATH"] = str(machine.folder / "my libraries")
+    machine.add_cmake_package("httplib", target="httplib")
     assert machine.provide("libcpp-httplib-dev").returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("debian", "module", "package", "other_part", "name"),
+    [
+        ("libgmock-dev", "gmock", "GTest", "gtest_main", "GoogleMock"),
+        ("prometheus-cpp-dev", "prometheus-cpp-core", "prometheus-cpp", "util", "prometheus-cpp"),
+    ],
+)
+def test_another_part_of_a_cmake_package_is_not_enough(
+    machine: Machine, debian: str, module: str, package: str, other_part: str, name: str
+) -> None:
+    machine.hide_from_pkg_config(module)
+    machine.add_cmake_package(package, target=other_part)
+    assert f"the library {name}" in machine.provide(debian).stderr
 
 
 @pytest.mark.parametrize(

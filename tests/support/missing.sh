@@ -33,13 +33,14 @@ has_server_file() { # OPTION-OF-PG_CONFIG FILE
 }
 has_psql() { command -v psql || has_server_file --bindir psql; }
 
-has_cmake_package() { # NAME
+# One package can have parts that are installed separately, such as GoogleMock in GTest, so we ask for the target.
+has_cmake_target() { # PACKAGE::TARGET
   printf '%s\n' 'cmake_minimum_required(VERSION 3.20)' 'project(probe CXX)' 'include("${CLIENT}/homebrew.cmake")' \
-    "find_package($1 REQUIRED)" >"$work/CMakeLists.txt"
+    "find_package(${1%::*} REQUIRED)" "get_target_property(type $1 TYPE)" >"$work/CMakeLists.txt"
   cmake -S "$work" -B "$work/probe" -DCLIENT="$(cd "$(dirname "$0")/../../client" && pwd)"
 }
-has_library() { from_debian || pkg-config --exists "$1" || has_cmake_package "$2"; }
-library() { need "the library ${3:-$1} with its headers" has_library "$1" "$2"; } # MODULE-OF-PKG-CONFIG CMAKE-PACKAGE [NAME]
+has_library() { from_debian || pkg-config --exists "$1" || has_cmake_target "$2"; }
+library() { need "the library ${3:-$1} with its headers" has_library "$1" "$2"; } # MODULE-OF-PKG-CONFIG CMAKE-TARGET [NAME]
 
 # For the packages of make check we can only guess from the name, so where dpkg is, it decides.
 has_other_package() {
@@ -77,15 +78,15 @@ find_missing() { # PACKAGE...
       postgresql-VERSION-cron) need 'the extension pg_cron' has_server_file --sharedir extension/pg_cron.control ;;
       postgresql-client) need 'the program psql' has_psql ;;
       libboost-dev) need 'the headers of Boost' has_header boost/version.hpp ;;
-      libcli11-dev) library CLI11 CLI11 ;;
-      libcpp-httplib-dev) library cpp-httplib httplib ;;
-      libgmock-dev) library gmock GTest GoogleMock ;;
-      libgtest-dev) library gtest GTest GoogleTest ;;
-      libpq-dev) library libpq PostgreSQL ;;
-      libssl-dev) library libcrypto OpenSSL OpenSSL ;;
-      libyaml-cpp-dev) library yaml-cpp yaml-cpp ;;
-      nlohmann-json3-dev) library nlohmann_json nlohmann_json ;;
-      prometheus-cpp-dev) library prometheus-cpp-core prometheus-cpp prometheus-cpp ;;
+      libcli11-dev) library CLI11 CLI11::CLI11 ;;
+      libcpp-httplib-dev) library cpp-httplib httplib::httplib ;;
+      libgmock-dev) library gmock GTest::gmock GoogleMock ;;
+      libgtest-dev) library gtest GTest::gtest_main GoogleTest ;;
+      libpq-dev) library libpq PostgreSQL::PostgreSQL ;;
+      libssl-dev) library libcrypto OpenSSL::Crypto OpenSSL ;;
+      libyaml-cpp-dev) library yaml-cpp yaml-cpp::yaml-cpp ;;
+      nlohmann-json3-dev) library nlohmann_json nlohmann_json::nlohmann_json ;;
+      prometheus-cpp-dev) library prometheus-cpp-core prometheus-cpp::core prometheus-cpp ;;
       *) need "$package" has_other_package ;;
     esac
   done
