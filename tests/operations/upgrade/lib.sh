@@ -86,9 +86,12 @@ is_like() { # FRESH-DATABASE DATABASE
   objects "$1" >"$work/fresh" && objects "$2" >"$work/updated" && diff "$work/fresh" "$work/updated"
 }
 
-# Formats 2 and 3: three services store redirects, forms, uploads, and requests in steps. Those of 1.3 also have tenants, guests and binary bodies.
-# Those of 1.4 have own commits and cookies, and those of 1.5 have keys that are text and headers that are not UTF-8.
-# Those of 1.7 have keys that an operator has resolved.
+# Each release has three services that store its new kinds of keys:
+#   1.2   redirects, forms, uploads, and requests in steps
+#   1.3   tenants, guests and binary bodies
+#   1.4   own commits and cookies
+#   1.5   keys that are text, and headers that are not UTF-8
+#   1.7   keys that an operator has resolved
 . tests/released/1.3/stored/requests.sh
 . tests/released/1.4/stored/requests.sh
 . tests/released/1.5/stored/requests.sh
