@@ -5,6 +5,7 @@
 // A handler can learn of a hang-up from the request, the response, their signals, pipeline() and
 // the package on-finished. All of these rely on the connection. So we postpone the connection's
 // events, and make it look open, until the handler has responded.
+const { IncomingMessage } = require('node:http');
 const { Duplex } = require('node:stream');
 const { intercept, pin } = require('./overrides.js');
 
@@ -204,6 +205,8 @@ function hideAbort(request, hasOwnCommits) {
   // In Express and Fastify, leave a signal alone that the application itself has put on the
   // request.
   if (!request.isWeb && Object.hasOwn(owner, 'signal')) return undefined;
+  // Node 24 makes its signal by listening to the socket, which throws if the socket is not real.
+  if (owner instanceof IncomingMessage && !isReal(owner.socket)) return undefined;
   const original = owner.signal;
   if (typeof original?.addEventListener !== 'function') return undefined;
 
