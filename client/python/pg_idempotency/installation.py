@@ -115,7 +115,7 @@ def _verbatim(statement: str) -> object:
     from sqlalchemy.ext.compiler import compiles
     from sqlalchemy.schema import DDLElement
 
-    class Verbatim(DDLElement):  # type: ignore[misc]
+    class Verbatim(DDLElement):
         """A statement that compiles to its own text."""
 
     compiles(Verbatim)(lambda *arguments, **options: statement)
