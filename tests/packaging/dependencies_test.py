@@ -16,7 +16,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 PG_CONFIG = str(shutil.which(os.environ.get("PG_CONFIG", "pg_config")))
 BASICS = "awk bash cat cut dirname env grep ls mkdir mktemp rm sed sh sleep tail tee uname xargs"
-BUILD_TOOLS = "as c++ cmake gcc ld make pkg-config"
+SERVERS_COMPILER = subprocess.check_output([PG_CONFIG, "--cc"], text=True).split()[0]
+BUILD_TOOLS = f"as c++ cmake {Path(SERVERS_COMPILER).name} ld make pkg-config"
 CONDA_LINE = "micromamba env create -y -f environment.yml && micromamba activate pg_idempotency"
 
 

@@ -203,7 +203,8 @@ def test_recipes_are_portable(goal: str) -> None:
     command = ["make", "--silent", "--dry-run", "--always-make", "JOBS=1", goal]
     environment = {**os.environ, "MAKEFLAGS": ""}
     recipes = subprocess.check_output(command, cwd=ROOT, env=environment, text=True)
-    compilers = {"gcc", "g++"}
+    # PGXS calls the compilers that have built the server, such as x86_64-linux-gnu-gcc.
+    compilers = set(re.findall(r"^(?:[\w-]+-)?g(?:cc|\+\+)(?= )", recipes, re.M))
     assert "cmake --build" in recipes
     assert faults_of(recipes, compilers) == []
 
