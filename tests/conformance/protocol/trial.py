@@ -24,6 +24,7 @@ DAY = 86400
 # A handler that loses its connection after an attempt of this length does not run again.
 LONG_ATTEMPT_SECONDS = 1
 TRIES_ON_A_SLOW_MACHINE = 10
+COUNT_ATTEMPTS = "SELECT last_value - (NOT is_called)::integer FROM conformance.attempts"
 RESET_ATTEMPTS = "SELECT setval('conformance.attempts', 1, false)"
 
 
@@ -205,8 +206,7 @@ class Trial:
         self.expect_effects("later", *names)
 
     def attempts(self) -> int:
-        query = "SELECT last_value - (NOT is_called)::integer FROM conformance.attempts"
-        return int(self.value(query))
+        return int(self.value(COUNT_ATTEMPTS))
 
     def expect_attempts(self, count: int) -> None:
         expect(self.attempts(), count, "attempts")
@@ -259,12 +259,22 @@ class Trial:
         return self._trigger("BEFORE UPDATE", is_mark, "lose_mark()")
 
     def counting_opens(self) -> contextlib.AbstractContextManager[None]:
-        """Each call of idempotency_open for the test's user counts as an attempt."""
+        """Counts the calls of idempotency_open for the test's user, which opens() returns."""
         return self._trigger("BEFORE INSERT", "true", "count_attempt()")
+
+    def opens(self) -> int:
+        if not self._has_triggers_on_workers():
+            return self.attempts()
+        query = "SELECT sum(result::integer) FROM run_command_on_workers(%s)"
+        return int(self.value(query, COUNT_ATTEMPTS))
+
+    def _has_triggers_on_workers(self) -> bool:
+        """Citus runs a trigger where its row is, and each worker has its own count of attempts."""
+        return bool(self.value("SELECT to_regproc('run_command_on_workers')"))
 
     @contextlib.contextmanager
     def _trigger(self, event: str, condition: str, call: str) -> Iterator[None]:
-        if self.value("SELECT to_regproc('run_command_on_workers')"):  # Citus runs it on a worker
+        if self._has_triggers_on_workers():
             self.value("SELECT count(*) FROM run_command_on_workers(%s)", RESET_ATTEMPTS)
         self._target.database.execute(
             f"""CREATE TRIGGER conformance {event} ON idempotency_keys FOR EACH ROW

@@ -14,4 +14,4 @@ def own_retry_does_not_wait_for_an_old_attempt(t: Trial) -> None:
         response = t.post(ORDER, OWN)
     expect_problem(response, 409, "request_in_progress")
     expect(response.header("Retry-After"), "60", "Retry-After")
-    t.expect_attempts(1)
+    expect(t.opens(), 1, "calls of idempotency_open")
