@@ -151,7 +151,8 @@ def test_temporary_500_includes_exceptions_on_its_route_only(t: Trial) -> None:
 
 
 def test_asynchronous_servlet_responds_and_is_not_replayed(t: Trial) -> None:
-    plain, first, retry = (t.post(ORDER, "/servlet/async", key=key) for key in ("", t.key, t.key))
+    plain, first = (t.post(ORDER, "/servlet/async", key=key) for key in ("", t.key))
+    retry = t.start(ORDER, "/servlet/async").final_response()
     assert (plain.status, plain.body) == (first.status, first.body) == (200, b"early,{}")
     expect_problem(retry, 409, "response_not_kept")
     t.expect_effects("order", "order")

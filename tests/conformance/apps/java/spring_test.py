@@ -33,7 +33,9 @@ def what_arrives(response: Response) -> tuple[object, ...]:
 def test_asynchronous_response_is_as_without_a_key_and_its_retry_does_not_run(
     t: Trial, route: str, status: int, body: bytes, code: str
 ) -> None:
-    plain, first, retry = (t.post(ORDER, f"/spring/{route}", key=key) for key in ("", t.key, t.key))
+    plain, first = (t.post(ORDER, f"/spring/{route}", key=key) for key in ("", t.key))
+    # The first response has left before its key is closed, so the key can still be in progress.
+    retry = t.start(ORDER, f"/spring/{route}").final_response()
     assert (plain.status, plain.body) == (status, body)
     assert what_arrives(first) == what_arrives(plain)
     expect_problem(retry, 409, code)
@@ -44,7 +46,7 @@ def test_asynchronous_response_is_as_without_a_key_and_its_retry_does_not_run(
 
 def test_future_that_fails_with_a_429_lets_the_retry_run(t: Trial) -> None:
     for _ in range(2):
-        expect_fresh(t.post(ORDER, "/spring/future_limited"), 429)
+        expect_fresh(t.start(ORDER, "/spring/future_limited").final_response(), 429)
     t.expect_effects("order", "order")
 
 
