@@ -316,8 +316,8 @@ FAULTS = [
     ),
     Fault(
         "own_retry_gets_409_until_it_can_take_over",
-        " and time.monotonic() < deadline:\n                time",
-        ":\n                time",
+        'elif opened.next == "wait" and time.monotonic() < deadline:',
+        "elif opened.status == 409:",
     ),
     Fault(
         "own_handler_commits_nothing_after_a_takeover",
@@ -431,7 +431,9 @@ FAULTS = [
     # Bookkeeping
     Fault("own_bookkeeping_statement_lets_the_retry_run", *ALWAYS_MARK),
     Fault("own_bookkeeping_transaction_lets_the_retry_run", *ALWAYS_MARK),
-    Fault("own_write_after_bookkeeping_marks", "if has_marked:", "if True:"),
+    Fault(
+        "own_write_after_bookkeeping_marks", "if has_marked:", "self.stop()\n        if has_marked:"
+    ),
     Fault("own_write_beside_bookkeeping_marks", ALWAYS_MARK[0], "False"),
     # The log
     Fault("own_success_without_a_write_is_logged", "(watcher.has_marked or hooks)", "hooks"),
