@@ -13,6 +13,7 @@ import sqlalchemy
 from database import effects, insert, new_key, sql
 from own_commits import UNKNOWN, code_of, wait_until
 from services import PATIENCE, WITH_SQLALCHEMY, Django, Response
+from test_fastapi_tasks import ENDS_EARLY
 from test_own_commits_accidents import WITH_THREADS, in_thread
 from test_warnings import warnings_in
 from ways import autocommit_of, transaction_of
@@ -196,6 +197,8 @@ def test_hooks_that_wait_for_background_tasks_are_dropped_with_them(service: Any
     async def endpoint(request: fastapi.Request, tasks: fastapi.BackgroundTasks) -> None:
         request.idempotency.on_commit(lambda: seen.append("hook"))
         tasks.add_task(seen.append, "task")
+        if ENDS_EARLY:  # no hook waits there, so the package makes no mark that could be lost
+            await request.idempotency.mark_effect()
 
     with losing_marks():
         assert (code_of(service.post()), seen) == (UNKNOWN, [])
