@@ -11,8 +11,7 @@ install_tests
 compile_tests
 start_databases
 
-test_that 'the tests of the Node package pass' \
-  env NODE_V8_COVERAGE="$work/counts" node --test --test-reporter=tap "$tests"/*.test.mjs
+NODE_V8_COVERAGE=$work/counts node --test --test-reporter=tap "$tests"/*.test.mjs || failed=1
 
 # With --all, a file that no test loads counts too.
 env --chdir="$package" "$work/c8/node_modules/.bin/c8" report --all --include '**/*.js' \

@@ -9,7 +9,7 @@ export COVERAGE_FILE=$work/coverage COMBINATIONS=all
 coverage() { env --chdir=client/python /usr/bin/python3 -m coverage "$@"; }
 
 # SQLAlchemy waits for asyncpg in greenlets.
-test_that 'the tests of the package' coverage run --source pg_idempotency --concurrency thread,greenlet -m pytest
+coverage run --source pg_idempotency --concurrency thread,greenlet -m pytest --verbose || failed=1
 coverage report --show-missing --precision 1 | tee "$work/table"
 percent=$(awk '$1 == "TOTAL" { print $4 + 0 }' "$work/table")
 if [ "${percent%.*}" -ge "$minimum" ]; then ok "package: $percent percent of the lines"; else not_ok "package: $percent percent of the lines, less than $minimum"; fi

@@ -7,7 +7,7 @@ tests/support/packages.sh ruby-simplecov
 export COMBINATIONS=all
 minimum=90
 
-COVERAGE_FOLDER=$work/coverage test_that 'the tests of the gem' ruby -r ./client/ruby/test/support/coverage client/ruby/test/all.rb
+COVERAGE_FOLDER=$work/coverage ruby -r ./client/ruby/test/support/coverage client/ruby/test/all.rb || failed=1
 cat "$work/coverage/table"
 percent=$(awk '$1 == "total" { print $NF }' "$work/coverage/table")
 if [ "${percent%.*}" -ge "$minimum" ]; then ok "gem: $percent percent of the lines"; else not_ok "gem: $percent percent of the lines, less than $minimum"; fi

@@ -7,7 +7,7 @@
 parts=${*:-server client threads}
 jobs=${JOBS:-$(nproc)}
 cluster=$work/c
-source=$build/server-asan
+source=$work/source
 want() { [[ " $parts " == *" $1 "* ]]; }
 
 # A build of its own; what is not needed is not built.
@@ -21,7 +21,7 @@ start_sanitized_server() {
   mkdir -p "$work/reports" "$source"
   tar -c --exclude='*.o' --exclude='*.so' --exclude='*.d' extension client/core sql migrations tests/regress tests/isolation tests/vectors tests/support |
     tar -x -C "$source"
-  make -s -j "$jobs" -C "$source/extension" INSTRUMENT='-fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer'
+  make -s -j "$jobs" -C "$source/extension" INSTRUMENT='-O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer'
   conninfo=$("$source/tests/support/cluster.sh" start "$cluster")
   chmod 777 "$work/reports"
   # Its first allocation must not come from inside a library's bindtextdomain, which holds a lock that starting up takes too.
@@ -56,7 +56,7 @@ no_report() {
   [ -z "${shown:-}" ]
 }
 
-if want server; then start_sanitized_server; else start_server; fi
+if want server || want client; then start_sanitized_server; else start_server; fi
 export IDEMPOTENCY_TEST_CONNINFO=$conninfo
 if want server; then
   test_that 'regress and isolation, server' installcheck
@@ -86,7 +86,7 @@ if want threads; then
   test_that 'adapters, threads' env BUILD="$build/tsan" tests/conformance/run.sh adapters
   test_that 'verify, threads' env BUILD="$build/tsan" tests/tools/verify/run.sh
 fi
-if want server; then
+if want server || want client; then
   test_that 'no crash in the server log' tests/support/cluster.sh stop "$cluster"
   test_that 'no error and no leak, server' no_report
 fi

@@ -5,12 +5,14 @@
 
 [ "$(id -u)" = 0 ] || { echo 'this suite makes chroots, which takes root; run: sudo make check-matrix' >&2; exit 2; }
 [ $# -gt 0 ] || set -- trixie forky
+# Fewer suites at a time than usual, because the runner starts both releases side by side.
+jobs=${JOBS:-$(nproc)}
 for release in "$@"; do
   folder=$work/$release
   checked() {
     tests/support/chroot.sh make "$folder" "$release" git,make,sudo && git clone --quiet . "$folder/src" &&
-      tests/support/chroot.sh run "$folder" 'cd /src && make check SUITES="crash anomalies"'
+      tests/support/chroot.sh run "$folder" "cd /src && make check JOBS=$jobs SUITES='crash anomalies'"
   }
-  test_that "$release" checked
+  if checked; then ok "$release"; else not_ok "$release"; fi
   rm -rf --one-file-system "$folder"
 done

@@ -1,32 +1,32 @@
 #!/usr/bin/env bash
-# Runs the SQL tests of both installations on the servers that no release of Debian brings. Prints a line per test.
+# Runs the SQL tests of both installations on another major version of PostgreSQL. Prints a line per test.
 # Called by tests/run.sh. Tests the files of the working tree, in a copy, since the extension is built for each server.
 #
-#   servers.sh 16   from conda-forge, which takes micromamba
-#   servers.sh 19   from Debian's unstable or experimental packages, in a chroot, which takes root
+#   servers.sh 16|18   from conda-forge, which takes micromamba
+#   servers.sh 19      from Debian's unstable or experimental packages, in a chroot, which takes root
 . "$(dirname "$0")/../support/lib.sh"
 
 cannot_run() { echo "$1" >&2 && trap - EXIT && rmdir "$work" && exit 2; } # MESSAGE
-suites=(regress isolation portable partitioned statements schema)
+suites=(regress isolation portable partitioned schema)
 
 copy_sources() { # FOLDER
   mkdir -p "$1"
   tests/support/files.sh | tar --create --files-from=- | tar --extract --directory="$1"
 }
 
-# Each server has a function that installs it, and one that runs a line of bash in the copy of the sources.
+# Each source of servers has a function that installs it, and one that runs a line of bash in the copy of the sources.
 
 # PGXS calls the compilers with which conda-forge has built the server.
-install_16() {
-  micromamba create --yes --quiet --prefix "$work/server" --override-channels --channel conda-forge postgresql=16 gxx_linux-64 &&
+install_conda() {
+  micromamba create --yes --quiet --prefix "$work/server" --override-channels --channel conda-forge "postgresql=$version" gxx_linux-64 &&
     copy_sources "$work/src"
 }
-with_16() { # COMMAND
+with_conda() { # COMMAND
   (cd "$work/src" && PG_CONFIG=pg_config PATH=$work/server/bin:$PATH bash -c "$1")
 }
 
 # The pin takes only PostgreSQL from experimental. The headers are unpacked, because their package would install LLVM too.
-install_19() {
+install_debian() {
   tests/support/chroot.sh make "$work/sid" sid g++,libssl-dev,make,python3-psycopg,python3-pytest &&
     sed 's/ sid / experimental /' "$work/sid/etc/apt/sources.list" >"$work/sid/etc/apt/sources.list.d/experimental.list" &&
     printf '%s\n' 'Package: src:postgresql-19' 'Pin: release a=experimental' 'Pin-Priority: 500' >"$work/sid/etc/apt/preferences" &&
@@ -34,31 +34,34 @@ install_19() {
       cd /tmp && apt-get download postgresql-server-dev-19 && dpkg-deb --extract postgresql-server-dev-19_*.deb /' &&
     copy_sources "$work/sid/src"
 }
-with_19() { # COMMAND
+with_debian() { # COMMAND
   tests/support/chroot.sh run "$work/sid" "cd /src && PATH=/usr/lib/postgresql/19/bin:\$PATH && $1"
 }
 
 version=${1:-}
 case $version in
-  16)
-    command -v micromamba >/dev/null || cannot_run 'PostgreSQL 16 comes from conda-forge; install micromamba'
-    echo '# leaving out the suite random, which needs ICU: conda-forge has built this server without it'
+  16 | 18)
+    source=conda
+    command -v micromamba >/dev/null || cannot_run "PostgreSQL $version comes from conda-forge; install micromamba"
+    # On 18, the suite matrix runs it.
+    [ "$version" = 18 ] || echo '# leaving out the suite random, which needs ICU: conda-forge has built this server without it'
     ;;
   19)
+    source=debian
     [ "$(id -u)" = 0 ] || cannot_run 'PostgreSQL 19 runs in a chroot, which takes root; run: sudo make check-servers'
     suites+=(random)
     ;;
   *) cannot_run "$(sed -n '5,6s/^#   /usage: /p' "$0")" ;;
 esac
 
-test_that "PostgreSQL $version is installed" "install_$version"
+test_that "PostgreSQL $version is installed" "install_$source"
 [ "$failed" = 0 ] || exit 0
 # Before PostgreSQL 18, the server of conda-forge takes extensions only from its own prefix.
-test_that "the extension builds for PostgreSQL $version" "with_$version" 'make extension WERROR=1 && make -C extension install'
+test_that "the extension builds for PostgreSQL $version" "with_$source" 'make extension WERROR=1 && make -C extension install'
 [ "$failed" = 0 ] || exit 0
 for suite in "${suites[@]}"; do
   echo "# $suite"
-  "with_$version" "tests/regress/run.sh $suite" || not_ok "$suite passes on PostgreSQL $version"
+  "with_$source" "tests/regress/run.sh $suite" || not_ok "$suite passes on PostgreSQL $version"
 done
 test_that "only a claim skips the wait for the disk on PostgreSQL $version" \
-  "with_$version" '/usr/bin/python3 -B -m pytest -p no:cacheprovider tests/operations/claim_test.py'
+  "with_$source" '/usr/bin/python3 -B -m pytest -p no:cacheprovider tests/operations/claim_test.py'

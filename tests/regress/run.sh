@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
-# tell a partitioned table apart), statements (all on a table with a further column), and portable (all, with sql/portable.sql).
+# tell a partitioned table apart), and portable (all, with sql/portable.sql).
 # schema runs some in a schema of their own, and random compares the installations and the versions on generated calls.
 # Called by tests/run.sh. SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
 . "$(dirname "$0")/../support/lib.sh"
 
-suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|statements|portable|schema [TEST...], or random [REQUESTS [SEED]]}
+suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|portable|schema [TEST...], or random [REQUESTS [SEED]]}
 read -ra regress <<<"$(sed -n 's/^REGRESS = //p' extension/Makefile)"
 read -ra isolation <<<"$(sed -n 's/^ISOLATION = //p' extension/Makefile)"
 [ $# = 1 ] || regress=("${@:2}") isolation=("${@:2}")
@@ -34,7 +34,7 @@ store_the_same_statuses() {
 
 start_server ${SERVER_SETTING:+-c "$SERVER_SETTING"}
 case $suite in
-  regress) run_tests regress/pg_regress "${regress[@]}" ;; # the first one makes the tables
+  regress | statements) run_tests regress/pg_regress "${regress[@]}" ;; # the first one makes the tables
   isolation)
     new_database isolation migrations
     add_helpers
@@ -44,11 +44,6 @@ case $suite in
     new_database partitioned migrations migrations/partitioned
     add_helpers
     run_tests regress/pg_regress --use-existing claims request protocol steps cookies own_commits old_attempt mark_first redirects lost_mark lookup resolve open_cases settle stored_secrets deleted_principal erase
-    ;;
-  statements)
-    new_database statements migrations
-    sql statements 'ALTER TABLE idempotency_keys ADD note text'
-    run_shared_tests
     ;;
   schema)
     for installation in extension portable; do

@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# Checks the GitHub workflows with actionlint. Debian lacks it, so micromamba takes it from conda-forge.
+# Called by tests/run.sh.
+. "$(dirname "$0")/../support/lib.sh"
+
+micromamba create --yes --quiet --prefix "$work/tools" --override-channels --channel conda-forge actionlint
+actionlint=$work/tools/bin/actionlint
+
+test_that 'the workflows pass actionlint' "$actionlint" .github/workflows/*.yml
+sed 's/matrix\.part/matrix.planted/' .github/workflows/check-all.yml >"$work/planted.yml"
+test_that 'actionlint finds a fault' ends_with 1 planted "$actionlint" "$work/planted.yml"
