@@ -34,6 +34,11 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends ca-certificates git make procps
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # For the newest PostgreSQL, which Debian 12 lacks.
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.job == 'server'
+        with:
+          init-shell: none
       - uses: actions/checkout@v6
         with:
           persist-credentials: false

@@ -23,6 +23,12 @@ test_that 'make test and the rest run each suite of make check once' diff <(test
 read -ra jobs < <(sed -n 's/^ *job: \[\(.*\)\]/\1/p' .github/workflows/check.yml | tr -d ,)
 test_that 'the jobs of the workflow run each suite of the rest once' \
   diff <(tests/run.sh --list rest | sort) <(tests/run.sh --list "${jobs[@]/#/job-}" | sort)
+read -ra parts < <(sed -n 's/^ *part: //p' .github/workflows/check-all.yml | xargs)
+test_that 'the scheduled jobs run each suite of make check-all' \
+  diff <(tests/run.sh --list all | sort) <(tests/run.sh --list "${parts[@]}" | sort)
+test_that 'make check-all runs the tests of the packages only for their coverage' \
+  diff <(printf 'coverage.%s\n' node python ruby) <(tests/run.sh --list all | grep -E '^coverage\.|\.package$')
+test_that 'the former suite statements is still a name' ends_with 0 '^regress$' tests/run.sh --list statements
 test_that 'the list describes each suite, and no other' \
   diff <(tests/run.sh --list all citus oatpp | cut -d . -f 1 | sort -u) <(tests/run.sh --list | sed -nE 's/^  ([a-z].*) \(.*/\1/p' | tr -s ', ' '\n' | cut -d . -f 1 | sort -u)
 test_that 'CI refuses an unknown job' ends_with 2 usage .ci/run nonsense
@@ -42,9 +48,9 @@ tests/support/files.sh | tar --create --files-from=- | tar --extract --directory
 (cd "$work/archive" && mkdir -p build client/node/test/node_modules && touch build/a.py client/node/test/node_modules/a.js extension/begin.o client/new.py)
 test_that 'an archive has the files of the checkout, and each new one' \
   diff <({ tests/support/files.sh && echo client/new.py; } | sort) <("$work/archive/tests/support/files.sh" | sort)
-test_that 'an archive leaves out the released programs' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" released upgrade.dependents arch
+test_that 'an archive leaves out the released programs' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" released upgrade.dependents labels
 test_that 'an archive leaves out the suites that clone it' \
-  ends_with 0 '^leaving out matrix drogon.oldest drogon.newest, because' "$work/archive/tests/run.sh" matrix drogon arch
+  ends_with 0 '^leaving out matrix.17 matrix.18 drogon.oldest drogon.newest, because' "$work/archive/tests/run.sh" matrix drogon labels
 test_that 'a run that leaves out everything is no success' ends_with 2 '^leaving out' "$work/archive/tests/run.sh" released
 
 # Neither a compiler nor PostgreSQL: only what every system with bash has.
