@@ -31,6 +31,9 @@ type AtMostOnce struct {
 // lib/pq. Handlers must not use that pool: if they held all of its connections, they would wait for
 // each other. Open it with your application's connector, so that both pools follow a change of
 // credentials. New does not connect.
+//
+// With lib/pq, get the connector from pq.NewConnector. With pgxpool, create a second pool from the
+// first pool's Config, give it a PingTimeout, and convert it with stdlib.OpenDBFromPool.
 func New(keys *sql.DB, options Options) *AtMostOnce {
 	if options.BodyLimit <= 0 {
 		options.BodyLimit = DefaultBodyLimit
@@ -74,6 +77,9 @@ func (once *AtMostOnce) Wrap(handler http.Handler) http.Handler {
 // as the response to an error that a handler has returned. A request is protected only if it
 // reaches [AtMostOnce.Claim] or [AtMostOnce.Wrap]. If a request with a key succeeds without
 // reaching either, WrapServer logs its route.
+//
+// Put it around all middleware except compression and http.TimeoutHandler. A response that is
+// compressed inside WrapServer is stored compressed, so a retry has to accept that encoding.
 //
 // WrapServer returns an http.HandlerFunc so that you cannot register it as middleware by mistake.
 // Inside of a framework, it would finish before the framework has written the response to a

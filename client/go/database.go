@@ -34,6 +34,12 @@ func (db *DB[Tx]) beginForKey(timeout time.Duration, keys *connections) (*sessio
 // parallel or on another DB fails the whole request. In any other request, this is an ordinary
 // transaction, which commits before InTx returns.
 //
+// The key's transaction stays open after InTx returns, so:
+//   - Return the error of every failed statement. Your own commit or rollback causes a 500.
+//   - SET LOCAL lasts until the response, so reset any role that you set.
+//   - Deferred constraints are checked only at the end, and READ ONLY fails the request.
+//   - Use pg_advisory_xact_lock, because you would release a session lock before the commit.
+//
 // InTx takes the request, because a context such as *gin.Context would not lead to the key.
 func (db *DB[Tx]) InTx(r *http.Request, work func(Tx) error) error {
 	if exchange := exchangeOf(r); exchange != nil {

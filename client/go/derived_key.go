@@ -13,6 +13,8 @@ import (
 // every retry of the request, and differs between users and between purposes, such as "charge" and
 // "refund". In SQL, it is idempotency_key(principal_id::text, key::text, purpose).
 //
+// A row that contains this key lets you match an unknown outcome to its payment.
+//
 // Call it inside of [AtMostOnce.Wrap] or after [AtMostOnce.Claim]. If the request is not protected,
 // because it has no key or no user or is excluded, each call returns a new random UUID.
 func DerivedKey(r *http.Request, purpose string) string {

@@ -11,6 +11,34 @@
 // Put [AtMostOnce.WrapServer] around your router and its middleware, so that a response is stored
 // only when they have finished. After your authentication, add [AtMostOnce.Wrap] in net/http or
 // chi, or call [AtMostOnce.Claim] in Echo or Gin. README.md has an example for each.
+//
+// Call [AtMostOnce.Shutdown] before the process exits. For messages, webhooks and jobs, use
+// [HandleOnce].
+//
+// # Limits
+//
+// gRPC is not supported, because it sends its errors with the status 200. [DB.InTx] and
+// [Rules.Atomic] describe the limits of one-transaction mode.
+//
+// A key changes how the request is handled:
+//   - The whole body is read before the handler runs, so extend a read deadline earlier, and do not
+//     let a full-duplex client wait for the response before it ends its body. Earlier middleware
+//     may parse a form or an upload, but must restore any other r.Body that it reads.
+//   - A retry must send the same bytes, except for an upload's boundary and the formatting of JSON
+//     up to 1 MiB. A number with hundreds of digits can have a different fingerprint in Go than in
+//     PostgreSQL.
+//   - Middleware outside of ours sees an empty r.Pattern.
+//   - A client disconnect cancels the handler's context only in at-most-once mode, and only after a
+//     Flush. If the client disconnected before the first Flush, the handler gets 10 seconds to
+//     finish its response for the retry.
+//
+// It also affects the response:
+//   - PostgreSQL reorders the fields of JSON, which breaks .NET's polymorphic types. To keep the
+//     bytes, run SELECT idempotency.idempotency_configure('jsonb_limit', '1'). A flushed response
+//     is sent before it is stored, so only its replay is reformatted.
+//   - A replay includes trailers, but not cookies.
+//   - In at-most-once mode, retries get a 409 response_not_kept after Hijack, a response above 64
+//     MB, or a flushed response that is interrupted or exceeds 1 MiB.
 package idempotency
 
 // Version is the version of pg_idempotency that this package belongs to.

@@ -38,6 +38,12 @@ type Options struct {
 	// its own statements. A claim also gets the time for which PostgreSQL may wait for the key.
 	// After that, the statement is repeated on a new connection. By default, the first try gets 4
 	// seconds and the next one 30, or 10 if a finished response is waiting.
+	//
+	// In one-transaction mode, the statements after the claim get 30 seconds by default. If the
+	// reply to COMMIT is lost, the package asks on a new connection whether it succeeded.
+	//
+	// lib/pq cannot be interrupted while it logs in or while its socket buffer is full, so set
+	// connect_timeout and, for large responses, TCP_USER_TIMEOUT in its dialer.
 	DatabaseTimeout time.Duration
 
 	// OnEvent gets each event, for your metrics and alerts. It can be called after the response has
@@ -65,6 +71,11 @@ type Rules struct {
 	// Atomic commits the key, the response and all work in [DB.InTx] in one transaction of this
 	// pool, which has to lead to the same database as the pool for keys. After a 5xx or a crash,
 	// the retry runs, and repeats any effect outside of that transaction.
+	//
+	// The request holds a connection until it responds. After a conflict or a lost connection, the
+	// client gets a 503 and has to retry. Flush does nothing, and Hijack fails. A response above 64
+	// MB causes a 500, as does a handler that sends nothing, unless it is inside WrapServer.
+	// docs/limits.md lists the responses that are not stored despite a final status.
 	Atomic Database
 
 	// TTL is how long a key lives. The default is the setting idempotency.key_ttl.

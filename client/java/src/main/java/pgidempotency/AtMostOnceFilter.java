@@ -31,6 +31,31 @@ import pgidempotency.internal.Framework.NameSource;
  * registration.setAsyncSupported(true);
  * registration.addMappingForUrlPatterns(null, true, "/*");
  * }</pre>
+ *
+ * <p>Map public routes too, so that the log can report those that receive keys without a user. For
+ * messages, webhooks and jobs, use {@link Message}.
+ *
+ * <p><b>Requests.</b> With a key, a handler cannot read the body as a stream if the container
+ * parses it. That applies to an upload with a multipart configuration, and to a form that is
+ * chunked, above 1 MiB or not a POST. The filter parses other forms itself, without the container's
+ * limit on their fields. Above 1 MiB, a retry must send the same bytes, because JSON is not
+ * normalized.
+ *
+ * <p><b>Responses.</b> An asynchronous response, a response above 8 MiB, and a stream that keeps
+ * flushing for two seconds are sent but not stored, so retries get a 409 {@code response_not_kept}.
+ * A replay lacks the language of {@code setLocale()}, and the validation errors on Spring Boot's
+ * error page. {@code encodeURL()} adds no session id. Jetty sends a redirect before it is stored,
+ * except in one-transaction mode, whose limits are documented on {@code IdempotentTransaction}.
+ *
+ * <p>PostgreSQL reorders the fields of a JSON response, which breaks .NET's polymorphic types. To
+ * keep the bytes, run {@code SELECT idempotency.idempotency_configure('jsonb_limit', '1')}.
+ *
+ * <p><b>Crashes and failovers.</b> After a crash in at-most-once mode, retries first get a 409
+ * {@code request_in_progress}, for five minutes by default. If an old primary stops responding or
+ * becomes read-only, the filter repeats its statement on another connection. It waits for the
+ * driver's {@code socketTimeout}, or a minute if there is none, plus {@code wait_timeout} when it
+ * claims a key. So set a timeout in the JDBC URL that your slowest query can meet. That timeout
+ * covers only reading, so sending more than the socket's buffer holds can block until TCP gives up.
  */
 public final class AtMostOnceFilter implements Filter, AutoCloseable {
   private static final Set<String> SAFE_METHODS = Set.of("GET", "HEAD", "OPTIONS", "TRACE");

@@ -18,6 +18,8 @@ public final class DerivedKey {
    * of the request, and differs between users and between purposes. In SQL, it is {@code
    * idempotency_key(principal_id::text, key::text, purpose)}.
    *
+   * <p>A row that contains this key lets you match an unknown outcome to its payment.
+   *
    * @param request a request that has passed {@link AtMostOnceFilter}, and has not ended
    * @param purpose what the key is for, such as {@code charge} or {@code refund}
    * @return the derived key. If the request is not protected, because it has no key or no user or

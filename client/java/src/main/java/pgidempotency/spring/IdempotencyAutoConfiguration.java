@@ -17,6 +17,14 @@ import pgidempotency.Options;
 /**
  * Registers {@link AtMostOnceFilter}, unless the application has such a bean. The filter uses the
  * application's {@link Options} bean if there is one, and adds the {@link IdempotencyProperties}.
+ *
+ * <p>The filter gets its own pool, which copies your Hikari settings and follows rotated
+ * credentials. To choose the filter's paths, inject its bean into a {@code FilterRegistrationBean}.
+ * A filter that you construct yourself ignores all properties except {@code one-time-secret}.
+ *
+ * <p>In tests, a profile with H2 needs {@code idempotency.enabled=false}. With MockMvc, use a new
+ * key in each test, because keys survive the rollback of a transactional test. The filter does not
+ * compare {@code .file()}, or {@code .param()} without a content type.
  */
 @AutoConfiguration
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)

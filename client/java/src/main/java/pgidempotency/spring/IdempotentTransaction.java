@@ -18,6 +18,23 @@ import org.springframework.transaction.annotation.Transactional;
  * <p>For an isolation level or a timeout, add {@link Transactional} to the same method. The
  * application does not start if the method is asynchronous or read-only, or names a propagation or
  * a transaction manager.
+ *
+ * <p>A service that declares a stricter isolation level throws, and the level of a {@code
+ * TransactionTemplate} is ignored. If you catch an SQL error or a transactional service's
+ * exception, a success becomes a 500, because the rows were rolled back.
+ *
+ * <p>With a key, these also cause a 500: a violated deferred constraint, a success after {@code
+ * setRollbackOnly()}, a stream, a response above 8 MiB, and a transaction that an earlier filter or
+ * a test has begun. A Spring Security exception is not stored, so the retry runs. docs/limits.md
+ * lists other responses that are not stored despite a final status.
+ *
+ * <p>With a key, a failed after-commit callback is only logged. If the reply to a successful {@code
+ * COMMIT} is lost, the client still gets its response, but after-commit callbacks are skipped and
+ * rollback callbacks may run.
+ *
+ * <p>The annotation needs the primary {@code DataSource} and its transaction manager, and holds a
+ * connection while the handler runs. Compared with plain {@link Transactional}, it adds two round
+ * trips with a key and one without. A forwarded request runs in at-most-once mode.
  */
 @Documented
 @Target(ElementType.METHOD)
