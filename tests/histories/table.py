@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Prints the table of docs/histories.md. Called by run.sh: table.py FILE-WITH-COUNTS..."""
+"""Prints a table of the counts, with totals. Called by run.sh: table.py FILE-WITH-COUNTS..."""
 
 import json
 import sys
