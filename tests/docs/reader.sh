@@ -4,7 +4,7 @@
 #   the words of ROLE in manual.py. If the page names none, they run as app.
 # - sql blocks run in the database shop, in one session per heading. A text block right below is the exact output. So are the comments
 #   "-- returns ...". Other SQL only has to succeed.
-# - After the page has shown `SET search_path = idempotency, public;`, each session begins with it.
+# - After the page has shown `SET search_path = idempotency, public;` or linked to it, each session begins with it.
 #   Such a page is pasted for both schemas, so SQL that names the schema idempotency runs only there.
 # - sh and console blocks run in one shell per page, in a folder like the checkout. Port 8080 is replaced with a free one.
 # - Statements and commands inside of a sentence run too. A word such as pid stands for a value there, so an unknown column is no error.

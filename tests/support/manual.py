@@ -102,6 +102,12 @@ def roles(page: str | Path) -> list[Part]:
     return [Part(_line_of(one), "role", " ".join(one[1].split()).strip("`")) for one in found]
 
 
+def search_paths(page: str | Path) -> list[Part]:
+    """The statement that a reader finds behind each link to the section Search path."""
+    found = re.finditer(r"production\.md#search-path\)", prose(page))
+    return [Part(_line_of(one), "sentence", example("production-search-path")) for one in found]
+
+
 def blocks(page: str | Path, language: str) -> list[str]:
     return [part.text for part in _blocks_in(_read(page)) if part.kind == language]
 
@@ -121,7 +127,8 @@ def split(page: str | Path, folder: Path) -> None:
     """
     folder.mkdir(parents=True, exist_ok=True)
     name = ""
-    for order, part in enumerate(sorted(roles(page) + parts(page), key=lambda part: part.line)):
+    found = roles(page) + search_paths(page) + parts(page)
+    for order, part in enumerate(sorted(found, key=lambda part: part.line)):
         is_output = part.kind == "text" and part.follows_block
         name = f"{name}.out" if is_output else f"{part.line:04}_{order:03}.{part.kind}"
         (folder / name).write_bytes(_as_lines(part.text))
