@@ -23,7 +23,11 @@ sed -i -E '/<initializer>= (\[\]|\{\.).*<\/initializer>/d' "$DOXYGEN_OUTPUT"/xml
 cp -r docs client migrations tests CONTRIBUTING.md LICENSE META.json "$source"
 for part in extension sql debian Makefile; do ln -s "$PWD/$part" "$source/$part"; done
 cat README.md docs/site/navigation.md >"$source/index.md"
-find "$source/docs" "$source/client" "$source/CONTRIBUTING.md" -name '*.md' -exec sed -i 's|\](\(\(\.\./\)*\)README\.md|](\1index.md|' {} +
+# Other folders have a README too, so only the path to the top one changes.
+find "$source/docs" "$source/client" "$source/CONTRIBUTING.md" -name '*.md' | while IFS= read -r page; do
+  readme=$(realpath --relative-to="${page%/*}" "$source/README.md")
+  sed -i "s|](${readme//./\\.}|](${readme%README.md}index.md|g" "$page"
+done
 
 # A page for each public header, in the order of its use.
 {
