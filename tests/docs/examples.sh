@@ -8,9 +8,9 @@
 . "$(dirname "$0")/../support/lib.sh"
 . tests/docs/reader.sh
 
-sed -i "s/8080/$port/" "$checkout/client/examples/existing.cpp"
 start_stock_server
 install_library
+export CMAKE_PREFIX_PATH=${PKG_CONFIG_PATH%/lib*} # in place of /usr/local
 export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1 npm_config_audit=false npm_config_prefer_offline=true
 pages=("$@")
 [ $# -gt 0 ] || mapfile -t pages < <(find README.md docs migrations -name '*.md' | grep -vE '/(site/.*|messages.md|packages.md|production.md|recipes.md|CHANGELOG.md)$' | sort)
@@ -55,6 +55,7 @@ read_page() { # PAGE SCHEMA
     first_role='a superuser' # a tutorial comes before the other roles
   elif [ "$1" = README.md ]; then
     createdb shop # "a new database"
+    earlier_commands start-cron-load
   elif [ "$2" = public ] && installs "$1"; then
     set_up_roles
   else
@@ -92,10 +93,14 @@ at_most_once_tutorial() {
   local body='{"sku": "A:1 '\''ä'\''"}'
   PGOPTIONS='-c idempotency.key_format=text' "$work/tutorial" | diff <(printf '%s\n' order charge order "$body" "$body") -
 }
-readme_requests() {
-  example readme-requests >"$work/requests" && type_command "$checkout/hello &" && paste_console "$work/requests" &&
-    stop_service "$service" && is 2 shop "SELECT count(*) FROM orders WHERE sku = 'A-1'"
+hello_py() {
+  example start-requests |
+    sed "s|build/shop|PYTHONPATH=client/python /usr/bin/python3 $checkout/client/examples/hello.py|" >"$work/requests"
+  earlier_commands start-drop && earlier_commands start-install && paste_console "$work/requests" &&
+    stop_service "$service" && is 1 shop 'SELECT count(*) FROM orders'
 }
+# Waiting for the README's own job would take five minutes.
+has_job_of_tutorial() { [[ $(example start-cron) == *"$(example readme-cron | sed 's|\*/5|*|')" ]]; }
 is_in_existing_cpp() { # LABEL
   [[ $(<client/examples/existing.cpp) == *"$(tests/support/manual.py example "$1" | sed 's/^/    /')"* ]]
 }
@@ -108,18 +113,20 @@ SQL
 )
 # The state in which a page leaves its database.
 check_results() { # PAGE
-  if in_blocks '\./hello' "$1"; then
+  if [ "$1" = docs/stage.md ]; then
     test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
     test_that 'the page shows a part of existing.cpp' is_in_existing_cpp at-most-once
     test_that 'the tutorial of at_most_once.hpp runs' at_most_once_tutorial
-    test_that 'the programs in C++ made one order each' is $'A-1|1\nB-2|1\nC-3|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
-    test_that 'the requests of the README make one order' readme_requests
+    test_that 'the programs in C++ made one order each' is $'B-2|1\nC-3|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
+  elif [ "$1" = README.md ]; then
+    test_that "$1: its job is the job that runs in the tutorial" has_job_of_tutorial
   elif [ "$1" = docs/getting-started.md ]; then
     test_that "$1: its requests made one order" is 1 shop 'SELECT count(*) FROM orders'
     test_that "$1: a random UUID is a key afterwards" \
-      is t shop "SELECT idempotency.idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
-    test_that "$1: JSON keeps its bytes afterwards" is '{"b":1,"a":2}' 'dbname=shop options=-csearch_path=idempotency' \
+      is t shop "SELECT idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
+    test_that "$1: JSON keeps its bytes afterwards" is '{"b":1,"a":2}' shop \
       "INSERT INTO principals VALUES (idempotency_key('user', '1'))" BEGIN "$close_with_json" ROLLBACK
+    test_that 'hello.py answers the same requests' hello_py
   fi
 }
 for page in "${pages[@]}"; do
@@ -139,9 +146,7 @@ compiles() { # CPP-FILE...: each in a scope of its own
   {
     echo '#include <idempotency/adapters/at_most_once_httplib.hpp>'
     echo '#include <idempotency/adapters/httplib.hpp>'
-    echo 'idempotency::Actor sender_of(const httplib::Request&);'
     echo 'void post_order(const httplib::Request&, httplib::Response&);'
-    echo 'idempotency::http::Response create_order(const idempotency::http::Request&, idempotency::Context&);'
     echo 'void example(httplib::Server& server, const idempotency::Authenticate& authenticate, const idempotency::HttplibAdapter& adapter) {'
     for file in "$@"; do printf '{\n#line 1 "%s"\n%s\n}\n' "${file#"$parts/"}" "$(cat "$file")"; done
     echo '}'
@@ -149,8 +154,8 @@ compiles() { # CPP-FILE...: each in a scope of its own
   # shellcheck disable=SC2046
   g++ -std=c++20 -Wall -Wextra -fsyntax-only $(pkg-config --cflags idempotency cpp-httplib) "$work/example.cpp"
 }
-# The headers take the time, so all blocks are compiled together.
-mapfile -t fragments < <(find "$parts" -name '*.cpp' | sort)
+# The headers take the time, so all blocks are compiled together. The reader has built the whole programs.
+mapfile -t fragments < <(find "$parts" -name '*.cpp' -exec grep -L '^int main' {} + | sort)
 [ "${#fragments[@]}" = 0 ] || test_that "the blocks of C++ compile" compiles "${fragments[@]}"
 while IFS= read -r block; do
   test_that "${block#"$parts/"} runs" /usr/bin/python3 "$block"

@@ -7,6 +7,7 @@
 # - After the page has shown `SET search_path = idempotency, public;` or linked to it, each session begins with it.
 #   Such a page is pasted for both schemas, so SQL that names the schema idempotency runs only there.
 # - sh and console blocks run in one shell per page, in a folder like the checkout. Port 8080 is replaced with a free one.
+# - A block of C++ or CMake whose first line is a comment with a file name is saved under that name.
 # - Statements and commands inside of a sentence run too. A word such as pid stands for a value there, so an unknown column is no error.
 # shellcheck shell=bash
 
@@ -16,9 +17,8 @@ project=$PWD
 checkout=$work/pg_idempotency
 mkdir -p "$checkout/client"
 ln -s "$PWD"/{Makefile,extension,migrations,sql,tests} "$checkout"
-cp -r client/{examples,python,ruby} "$checkout/client" # pip builds in the folder
-ln -s "$PWD/client/node" "$checkout/client"
-sed -i "s/8080/$port/" "$checkout"/client/examples/hello.*
+cp -r client/examples "$checkout/client"
+sed -i "s/8080/$port/" "$checkout"/client/examples/{existing.cpp,hello.py}
 
 # Getting started has made the reader's own role a superuser. The other roles need TCP and a password.
 log_in() { # WORDS-OF-THE-PAGE
@@ -63,25 +63,26 @@ statement_works() { # STATEMENT
 wait_for_service() {
   until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 "$service" && sleep 0.05 || return 1; done
 }
+# A page sleeps only until pg_cron's first run, which starts on the minute.
+wait_for_cron() {
+  becomes t postgres "SELECT bool_or(status IN ('succeeded', 'failed')) FROM cron.job_run_details"
+}
 type_command() { # COMMAND
   local command=${1//8080/$port}
   command=${command//\~\/pg_idempotency/$checkout}
+  command=${command//\~\/shop/$work/shop}
   command=${command//\~\/.pgpass/$PGPASSFILE}
   case $command in
     'make '*) (cd "$project" && eval "make --dry-run ${command#*make }") >/dev/null ;;
     'docker '*) ;;     # tests/packaging/first_hour.sh runs the commands of the Dockerfile
     'micromamba '*) ;; # tests/packaging/without_root_test.py types this one
-    'pip install '*)
-      eval "/usr/bin/python3 -m pip install --no-index --no-build-isolation --no-deps --target '$work/site' ${command#pip install }"
-      ;;
-    'npm install '*) (cd "$(mktemp -d -p "$work")" && echo '{}' >package.json && eval "$command") ;;
-    *'>>Gemfile') (cd "$(mktemp -d -p "$work")" && eval "$command" && bundle install --local) ;;
+    'sudo apt-get update') ;;
+    'kill $!') stop_service "$service" && service='' ;; # here, $! can be psql
+    'sleep '*) wait_for_cron ;;
     *' &') eval "$command" >/dev/null && service=$! && wait_for_service ;;
     *) eval "$command" ;;
   esac
 }
-# Debian's ruby has Bundler, but not under this name.
-bundle() { ruby -e 'load Gem.bin_path("bundler", "bundle")' -- "$@"; }
 
 # Types the commands of a block, and writes the other lines to $work/shown. A command goes on until the shell accepts it.
 type_block() { # FILE PROMPT
@@ -127,6 +128,11 @@ paste_sentence() { # NAME CODE
 # Another way to install is an alternative to the first one of the page, so set_up_test.py gives each a database.
 is_another_installation() { grep -qE '^migrations/migrate (portable|extension|.* --schema) ' "$1"; } # FILE
 
+# set_up_test.py types the commands that compile and start hello.cpp.
+is_about_hello_cpp() { grep -qE '^g\+\+ .*/hello\.cpp |^\$ \./hello &' "$1"; } # FILE
+
+file_name_of() { sed -nE '1s,^(//|#) (\w+\.\w+)$,\2,p' "$1"; } # BLOCK
+
 is_for_other_schema() { # FILE
   [ -n "$first_statement" ] && grep -q 'idempotency\.idempotency_' "$1" && ! grep -q 'CREATE SCHEMA' "$1" &&
     is t shop "SELECT to_regnamespace('idempotency') IS NULL" >/dev/null
@@ -141,7 +147,7 @@ paste_page() ( # NAME PART...: the files that manual.py split has written
     name=${part##*/} name=$((10#${name%%_*}))
     IFS= read -r code <"$part" || true
     name="$1, line $name: $code"
-    if is_another_installation "$part" || is_for_other_schema "$part"; then continue; fi
+    if is_another_installation "$part" || is_about_hello_cpp "$part" || is_for_other_schema "$part"; then continue; fi
     case $part in
       *.heading)
         close_session
@@ -156,9 +162,10 @@ paste_page() ( # NAME PART...: the files that manual.py split has written
         ! grep -qF "$for_packages" "$part" || first_statement=$for_packages
         test_that "$name" paste_sql "$part"
         ;;
+      *.cpp | *.cmake) [ -z "$(file_name_of "$part")" ] || sed "s/8080/$port/" "$part" >"$(file_name_of "$part")" ;;
       *.sh) test_that "$name" paste_sh "$part" ;;
-      # Other suites type the commands of these tools, and the README's orders follow the page that builds their service.
-      *.console) grep -qE '^\$ (idempotency-(doctor|verify)|order$)' "$part" || test_that "$name" paste_console "$part" ;;
+      # Other suites type the commands of these tools.
+      *.console) grep -qE '^\$ idempotency-(doctor|verify)' "$part" || test_that "$name" paste_console "$part" ;;
     esac
   done
   close_session

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# A newcomer with a fresh Debian types the commands of README.md, of the installation and of docs/getting-started.md word by word, as an
-# ordinary user, and the first screens for C++, Node and Python.
+# Two newcomers, each with a fresh Debian, type the manual word by word as ordinary users. The first follows only
+# docs/getting-started.md. The second follows README.md, the installation, and the first screens for C++, Node and Python.
 # Prints each command with its time.
 # Called by tests/run.sh, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
@@ -41,16 +41,31 @@ psql_with() { # LABEL...
   for label in "$@"; do tests/support/manual.py example "$label"; done
   typed SQL
 }
-typed() { printf '%s\0' "$@"; } # COMMAND...
+typed() { printf '%s\0' "$@"; }                                                             # COMMAND...
+save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$'\nFILE'; } # LABEL FILE
 {
-  commands_of readme-demo install-server start-install start-requests
-  psql_with accept-any-uuid
+  commands_of start-build install-server start-install start-extension
+  save start-source main.cpp
+  save start-cmake CMakeLists.txt
+  commands_of start-compile start-requests
   typed replays
+  commands_of start-cron-load
+  psql_with start-cron
+  commands_of start-cron-check
+  typed has_cleaned_up
+  psql_with accept-any-uuid
+  psql_with start-keep-bytes
   commands_of start-stop start-drop
-
-  commands_of install-from-source stage-install stage-compile stage-requests readme-requests
-  typed replays 'kill $!; wait' 'dropdb --force shop && createdb shop'
+} >"$home/tutorial"
+{
+  commands_of readme-demo readme-install install-server
+  typed 'createdb shop'
   psql_with readme-sql-setup readme-sql readme-sql-error
+  commands_of start-cron-load
+  psql_with readme-cron
+
+  commands_of start-drop install-from-source stage-install stage-compile stage-requests
+  typed replays 'kill $!; wait'
 
   typed 'dropdb --force shop' 'sudo apt-get install -y nodejs npm' \
     'mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .'
@@ -63,7 +78,7 @@ typed() { printf '%s\0' "$@"; } # COMMAND...
   typed replays 'kill $!; wait'
   typed "pip install django 'psycopg[binary]'" 'cp ~/pg_idempotency/tests/packaging/django_project.py .' \
     'python django_project.py runserver --noreload 8080 &' replays
-} >"$home/typed"
+} >"$home/readme"
 cat >"$home/type" <<'SHELL'
 cd ~/pg_idempotency
 listens() { until curl --silent --output /dev/null http://127.0.0.1:8080; do kill -0 $! && sleep 0.1 || return 1; done; }
@@ -72,16 +87,20 @@ replays() { # the second request gets the first response
   curl "${order[@]}"
   curl "${order[@]}" | grep -i '^Idempotent-Replay: true'
 }
+has_cleaned_up() { [ "$(psql shop -Atc 'SELECT count(*) FROM idempotency_keys')" = 0 ]; }
 while IFS= read -r -d '' line <&3; do
   began=$SECONDS
   { eval "$line" && { [[ $line != *' &' ]] || listens; }; } >~/log 2>&1 </dev/null || { echo "not ok $line"; tail -n 30 ~/log; exit 1; }
   echo "ok $((SECONDS - began)) s: ${line%%$'\n'*}"
   # The cluster has another port if a server outside of the chroot has the usual one.
   [[ $line != *pg_createcluster* ]] || export PGPORT="$(pg_lsclusters --no-header | awk '{ print $3 }')"
-done 3<~/typed
+done 3<"$1"
 SHELL
 chroot "$machine" chown -R dev /home/dev
-tests/support/chroot.sh run "$machine" 'su dev --login --command "bash ~/type"' || failed=1
+cp -a "$machine" "$work/tutorial"
+tests/support/chroot.sh run "$work/tutorial" 'su dev --login --command "bash ~/type ~/tutorial"' || failed=1
+rm -rf --one-file-system "$work/tutorial"
+tests/support/chroot.sh run "$machine" 'su dev --login --command "bash ~/type ~/readme"' || failed=1
 
 # The commands of the Dockerfile, in place of PostgreSQL's own image.
 image() {
