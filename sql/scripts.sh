@@ -23,8 +23,35 @@ definitions() {
     quotes % 2 == 0 && /^([^-]|-[^-])*;$/ { print text; text = "" }'
 }
 
+# Removes the -- comments from a definition, including those in a body that begins with AS $$.
+# Strings such as $query$ stay as they are. A missed change is worse than a needless copy, so all
+# text after a block comment, an unusual dollar quote or a possibly escaped quote stays too.
+without_comments() {
+  awk -v tokens="\f? *--[^\f]*|AS [\$][\$]|['\"]|[\$][a-z_]*[\$]|[\$][^0-9]|/[*]" '
+    function take(count,    text) {
+      text = substr(rest, 1, count)
+      rest = substr(rest, count + 1)
+      return text
+    }
+    {
+      rest = $0
+      while (match(rest, tokens)) {
+        kept = kept take(RSTART - 1)
+        token = take(RLENGTH)
+        if (token ~ /--/) continue
+        kept = kept token
+        if (token == "AS $$") continue
+        if (token == "/*" || token ~ /^[$][^$]$/ || !index(rest, token)) break
+        content = take(index(rest, token) - 1)
+        kept = kept content take(length(token))
+        if (content ~ /\\$/) break
+      }
+      print kept rest
+    }'
+}
+
 checksum_line() { # DEFINITION
-  echo "$(cksum <<<"$1") ${1%%[($'\f']*}" | sed 's/ $//'
+  echo "$(without_comments <<<"$1" | cksum) ${1%%[($'\f']*}" | sed 's/ $//'
 }
 
 checksums() {

@@ -73,9 +73,14 @@ drop_foreign_key() { # DATABASE
 }
 
 # The definition, the comment, the owner and the grants of each of our objects.
+# An update skips a function if only the comments in its body have changed, so those are left out.
+# This does not use sql/scripts.sh, because a bug in that script would then hide itself.
 objects() { # DATABASE
+  local tag='[$][a-z]+[$]'
+  local quoted="'[^']*'|\"[^\"]*\"|$tag(?:(?!$tag).)*$tag"
   sql "$1" "
-    SELECT pg_get_functiondef(oid), obj_description(oid, 'pg_proc'), proowner::regrole, ARRAY(SELECT unnest(proacl)::text ORDER BY 1)
+    SELECT replace(pg_get_functiondef(oid), prosrc, regexp_replace(prosrc, \$\$($quoted)|\n? *--[^\n]*\$\$, '\1', 'g')),
+      obj_description(oid, 'pg_proc'), proowner::regrole, ARRAY(SELECT unnest(proacl)::text ORDER BY 1)
     FROM pg_proc WHERE proname LIKE 'idempotency%' ORDER BY oid::regprocedure::text" "
     SELECT pg_get_viewdef(oid), reloptions, obj_description(oid, 'pg_class'), relowner::regrole, ARRAY(SELECT unnest(relacl)::text ORDER BY 1)
     FROM pg_class WHERE relname = 'idempotency_waiting'" "

@@ -136,3 +136,16 @@ for change in "COMMENT ON FUNCTION idempotency_begin IS 'x'" 'GRANT EXECUTE ON F
   sql changed "$change"
   test_that "a difference is seen: $change" ends_with 1 '^>' is_like extension changed
 done
+define() { # DATABASE EXPRESSION
+  sql "$1" "CREATE OR REPLACE FUNCTION idempotency_sample() RETURNS text LANGUAGE sql AS \$\$
+    SELECT $2
+  \$\$"
+}
+for database in old_body new_body; do new_database "$database"; done
+for quote in "'" "\$query\$"; do
+  define old_body "$quote -- old $quote"
+  define new_body "$quote -- new $quote"
+  test_that "a difference is seen: after -- in $quote" ends_with 1 '^>' is_like old_body new_body
+  define new_body "$quote -- old $quote -- why"
+  test_that "a comment after $quote is no difference" is_like old_body new_body
+done
