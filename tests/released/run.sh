@@ -195,3 +195,20 @@ psql --no-psqlrc --quiet --dbname reports --file "$added/tests/regress/helpers.s
 run_commands "$added/commands"
 targets='record-release'
 test_nothing '1.7: make has its target' "$(unknown_targets)"
+
+# Version 1.8 added messages, timeouts for our own statements, and claimEarly.
+added=$PWD/tests/released/1.8
+for database in messages options; do new_database "$database" migrations; done
+messages() {
+  compile_with_a_driver "$added/drivers.cpp" "$work/messages" idempotency &&
+    PGDATABASE=messages "$work/messages"
+}
+test_that '1.8: messages, timeouts and lost keys in C++' messages
+cp "$added/options.mjs" "$work/node"
+test_that '1.8: claimEarly in Express' env PGDATABASE=options node "$work/node/options.mjs"
+test_that '1.8: database_timeout in Python' env PGDATABASE=options PYTHONPATH=client/python \
+  PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
+test_that '1.8: database_timeout in the gem' env --chdir "$work/rails" PGDATABASE=options \
+  RUBYLIB="$PWD/client/ruby/lib" ruby "$added/options.rb"
+cp "$added/payments.yaml" "$work/shell"
+run_commands "$added/commands"

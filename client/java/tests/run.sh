@@ -14,15 +14,22 @@ run_pytest() { # ARGUMENT...
     /usr/bin/python3 -m pytest -p no:cacheprovider "$@"
 }
 
+run_on_spring_boot() { # SOURCE: Spring reads class files, so java cannot run the source directly
+  javac -proc:none -d "$work/classes" -cp "$work/java/boot/*" "$1" &&
+    java -cp "$work/classes:$work/java/boot/*" Main \
+      "--spring.datasource.url=jdbc:postgresql://127.0.0.1:$port/test?user=service"
+}
+
 tests/support/packages.sh python3-pytest
 "$apps/java/build.sh" "$work/java"
+"$apps/java/boot/build.sh" "$work/java"
 start_protocol_server test "${INSTALLATION:-extension}"
 if [ "${1:-}" = released ]; then
   test_that 'java: the keys of the filter of 1.6' run_pytest "$here/released_test.py" "${@:2}"
   test_that 'java: the names of 1.7' java -cp "$work/java/*" tests/released/1.7/java/Main.java \
     "jdbc:postgresql://127.0.0.1:$port/test?user=service" "$work/tomcat"
+  test_that 'java: the names of 1.8' run_on_spring_boot tests/released/1.8/java/Main.java
 else
   test_that 'java: google-java-format' finds_nothing "$here/format.sh"
-  "$apps/java/boot/build.sh" "$work/java"
   test_that 'java: the package' run_pytest "$here" --ignore "$here/released_test.py" "$@"
 fi

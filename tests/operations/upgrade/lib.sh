@@ -97,10 +97,12 @@ is_like() { # FRESH-DATABASE DATABASE
 #   1.4   own commits and cookies
 #   1.5   keys that are text, and headers that are not UTF-8
 #   1.7   keys that an operator has resolved
+#   1.8   keys after a 307 or 308, reopened cases, removed secrets, and messages
 . tests/released/1.3/stored/requests.sh
 . tests/released/1.4/stored/requests.sh
 . tests/released/1.5/stored/requests.sh
 . tests/released/1.7/stored/requests.sh
+. tests/released/1.8/stored/requests.sh
 create_effects() { sql "$1" 'CREATE TABLE effects (id serial PRIMARY KEY, name text)'; } # DATABASE
 use_packages() {                                                                         # FOLDER: has the folders node, python and ruby
   rm -rf "$work/node" && mkdir "$work/node"
@@ -139,7 +141,7 @@ with_each_service() { # DATABASE COMMAND...
       flask) PGDATABASE=$1 start_http_server gunicorn --bind 127.0.0.1:0 --pythonpath "$stored" service:app ;;
       rails) PGDATABASE=$1 start_http_server puma --bind tcp://127.0.0.1:0 "$stored/service.ru" ;;
     esac
-    "${@:2}"
+    PGDATABASE=$1 "${@:2}"
     stop_service "$server"
   done
 }
@@ -173,4 +175,12 @@ finished_the_rest_1_5() { # DATABASE
 finished_the_rest_1_7() { # DATABASE
   [ "$(grep -cE ' /refunds (201|303) .* replay=true ' "$work/retries")" = 6 ] &&
     is 6 "$1" 'SELECT count(*) FROM effects'
+}
+finished_the_rest_1_8() { # DATABASE
+  [ "$(grep -c ' /payments?followed 201 .* replay= ' "$work/retries")" = 3 ] &&
+    [ "$(grep -c ' /payments?reopened 409 .*outcome_unknown' "$work/retries")" = 3 ] &&
+    [ "$(grep -c ' /payments?reopened 201 .* replay=true 19' "$work/retries")" = 3 ] &&
+    is in_progress "$1" "UPDATE idempotency_keys SET created_at = now() - interval '30 min' WHERE key = '$(key 6)'" \
+      "SELECT outcome FROM idempotency_lookup('rails', '$(key 6)')" &&
+    is '24|3' "$1" "SELECT count(*), count(*) FILTER (WHERE name = 'message') FROM effects"
 }

@@ -102,15 +102,18 @@ test_package() {
 }
 
 test_beside_the_release() {
+  local version
   new_database old
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname old --file tests/released/1.6/client/node/schema.sql >/dev/null
   cp -r "$module" "$work/go"
   cp tests/released/1.6/client/examples/languages/at_most_once.go "$work/go/upgrade"
   go -C "$work/go" mod edit -replace "pg-idempotency/idempotency=$PWD/client/go"
   test_that 'the file and the database of 1.6' go_test "$work/go" -tags released ./upgrade
-  cp -r tests/released/1.7/go "$work/go/released_1_7"
-  test_that '1.7: the public names of the package' \
-    env PGDATABASE=shop go -C "$work/go" run -race ./released_1_7
+  for version in 1.7 1.8; do
+    cp -r "tests/released/$version/go" "$work/go/released_$version"
+    test_that "$version: the public names of the package" \
+      env PGDATABASE=shop go -C "$work/go" run -race "./released_$version"
+  done
 }
 
 start_server
