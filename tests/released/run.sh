@@ -6,6 +6,13 @@
 released=$PWD/tests/released/1.0
 start_server -c fsync=on # the doctor says so if it is off
 
+# Copying a database is faster than running the migrations again.
+for installation in extension portable; do
+  new_database "template_$installation"
+  migrations/migrate "$installation" "dbname=template_$installation" >/dev/null
+done
+new_installation() { sql postgres "CREATE DATABASE $1 TEMPLATE template_$2"; } # DATABASE extension|portable
+
 # Both installations have these functions, columns and rights, and do the same as then.
 catalog() { # FOLDER DATABASE
   sql "$2" "$(cat "$released/catalog.sql")" >"$work/catalog"
@@ -36,8 +43,7 @@ for folder in "$PWD"/tests/released/[0-9]*; do
     # The tests after this loop use the databases of 1.0.
     database=$installation
     [ "$folder" = "$released" ] || database=${installation}_${folder##*.}
-    new_database "$database"
-    migrations/migrate "$installation" "dbname=$database" >/dev/null
+    new_installation "$database" "$installation"
     [ ! -e "$folder/catalog.out" ] || test_that "${folder##*/}: catalog, $installation" catalog "$folder" "$database"
     [ -d "$folder/tests/regress" ] || continue # this version added no behaviour in SQL
     psql --no-psqlrc --quiet --dbname "$database" --file "$folder/tests/regress/helpers.sql"
@@ -115,7 +121,7 @@ compile_with_a_driver() { # SOURCE PROGRAM PACKAGE...
   g++ -std=c++20 -O0 -I"$added/tests/libpqxx" "$1" -o "$2" $(pkg-config --cflags --libs "${@:3}" idempotency-protocol libpqxx libpq)
 }
 drivers() { compile_with_a_driver "$added/drivers.cpp" "$work/drivers" idempotency && PGDATABASE=drivers "$work/drivers"; }
-new_database drivers migrations
+new_installation drivers extension
 test_that '1.3: rules, inner transactions and drivers of the C++ library' drivers
 
 sql drivers 'CREATE TABLE orders (id serial, item text)'
@@ -141,7 +147,7 @@ README=$added/client/node/README.md PGDATABASE=shop_js node --test --test-report
 
 # Version 1.4 added own commits. tests/operations/upgrade/run.sh runs its services.
 added=$PWD/tests/released/1.4
-new_database own_commits migrations
+new_installation own_commits extension
 new_database own_commits_django
 own_commits() { compile_with_a_driver "$added/drivers.cpp" "$work/own_commits" idempotency && PGDATABASE=own_commits "$work/own_commits"; }
 test_that '1.4: guests, the header and own commits in C++' own_commits
@@ -157,7 +163,7 @@ test_that '1.4: the new settings for Django' \
 
 # Version 1.5 added the option key_format, and a limit for idle transactions.
 added=$PWD/tests/released/1.5
-new_database key_format migrations
+new_installation key_format extension
 new_database key_format_django
 key_format() { compile_with_a_driver "$added/drivers.cpp" "$work/key_format" idempotency && PGDATABASE=key_format "$work/key_format"; }
 test_that '1.5: key_format in C++' key_format
@@ -167,7 +173,7 @@ run_commands "$added/commands"
 
 # Version 1.6 added AtMostOnce, the setting bookkeeping_tables, and two targets for a release.
 added=$PWD/tests/released/1.6
-new_database at_most_once migrations
+new_installation at_most_once extension
 at_most_once() {
   compile_with_a_driver "$added/at_most_once.cpp" "$work/at_most_once" idempotency cpp-httplib && PGDATABASE=at_most_once "$work/at_most_once"
 }
@@ -179,7 +185,7 @@ test_nothing '1.6: make has its targets' "$(unknown_targets)"
 # Version 1.7 added reports for operators, ResponseOfException, and the member detail of events.
 # The suites released_middleware.go and released_middleware.java run its programs in Go and Java.
 added=$PWD/tests/released/1.7
-for database in exceptions events reports; do new_database "$database" migrations; done
+for database in exceptions events reports; do new_installation "$database" extension; done
 exceptions() {
   compile_with_a_driver "$added/at_most_once.cpp" "$work/exceptions" idempotency &&
     PGDATABASE=exceptions "$work/exceptions"
@@ -198,7 +204,7 @@ test_nothing '1.7: make has its target' "$(unknown_targets)"
 
 # Version 1.8 added messages, timeouts for our own statements, and claimEarly.
 added=$PWD/tests/released/1.8
-for database in messages options; do new_database "$database" migrations; done
+for database in messages options; do new_installation "$database" extension; done
 messages() {
   compile_with_a_driver "$added/drivers.cpp" "$work/messages" idempotency &&
     PGDATABASE=messages "$work/messages"
