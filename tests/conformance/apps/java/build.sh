@@ -4,31 +4,61 @@
 #   build.sh FOLDER    gets the classes, the jars, and a Maven repository with the package
 #
 # Further arguments go to Maven, such as -Dtomcat.version=10.1.59.
+# Later calls reuse the result until a source, an argument, the JDK or Maven changes.
 set -euo pipefail
 folder=$(realpath -m "${1:?usage: build.sh FOLDER}")
 cd "$(dirname "$0")/../../../.."
 here=tests/conformance/apps/java
+sources=(client/java/{pom.xml,LICENSE,src})
+
+# This repository shares the downloads of the user's, and keeps what we install to itself.
+link_repository() { # FOLDER
+  local group
+  mkdir -p "$1/repository"
+  for group in ch com commons-{codec,io} io jakarta javax net org tools; do
+    mkdir -p ~/.m2/repository/"$group"
+    ln -sfn ~/.m2/repository/"$group" "$1/repository/$group"
+  done
+}
 
 # Maven prints colour codes even when it is quiet, and they would hide the first line of a test.
 # Suites run side by side, and Maven does not lock its downloads.
-maven() {
+maven() { # FOLDER ARGUMENT...
   local said
-  said=$(flock ~/.m2/repository mvn --batch-mode --quiet -Dmaven.repo.local="$folder/repository" "$@" 2>&1) ||
+  said=$(flock ~/.m2/repository mvn --batch-mode --quiet -Dmaven.repo.local="$1/repository" "${@:2}" 2>&1) ||
     { echo "$said" >&2 && exit 1; }
 }
 
-tests/support/packages.sh default-jdk-headless maven
-# This repository shares the downloads of the user's, and keeps what we install to itself.
-mkdir -p "$folder/repository"
-for group in ch com commons-{codec,io} io jakarta javax net org tools; do
-  mkdir -p ~/.m2/repository/"$group"
-  ln -sfn ~/.m2/repository/"$group" "$folder/repository/$group"
-done
+compile() { # FOLDER [MAVEN-ARGUMENT...]
+  link_repository "$1"
+  mkdir "$1/package"
+  cp -r "${sources[@]}" "$1/package"
+  maven "$1" --file "$1/package" -Dmaven.compiler.failOnWarning install
+  cp "$1"/package/target/*.jar "$1"
+  maven "$1" --file "$here/pom.xml" -DoutputDirectory="$1" "${@:2}" \
+    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
+  javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror --release 17 -encoding UTF-8 -d "$1" -cp "$1/*" "$here"/*.java
+}
 
-mkdir -p "$folder/package"
-cp -r client/java/{pom.xml,LICENSE,src} "$folder/package"
-maven --file "$folder/package" -Dmaven.compiler.failOnWarning install
-cp "$folder"/package/target/*.jar "$folder"
-maven --file "$here/pom.xml" -DoutputDirectory="$folder" "${@:2}" \
-  org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
-javac -Xlint:all -Werror --release 17 -encoding UTF-8 -d "$folder" -cp "$folder/*" "$here"/*.java
+describe_inputs() { # [MAVEN-ARGUMENT...]
+  printf '%s\n' "$@"
+  javac --version
+  mvn --batch-mode --version 2>&1
+  find "${sources[@]}" "$here"/{build.sh,pom.xml,*.java} -type f -exec sha256sum {} + | sort
+}
+
+tests/support/packages.sh default-jdk-headless maven
+hash=$(describe_inputs "${@:2}" | sha256sum | cut -c 1-16)
+shared=$(realpath -m "${BUILD:-build}")/java/$hash
+
+# Several suites need the same build at once. One compiles it, and each gets a copy to add to.
+mkdir -p "$(dirname "$shared")" "$folder"
+exec {lock}>"$shared.lock"
+flock "$lock"
+if [ ! -d "$shared" ]; then
+  rm -rf "$shared.partial"
+  compile "$shared.partial" "${@:2}"
+  mv "$shared.partial" "$shared"
+fi
+cp -RP "$shared/." "$folder"
+link_repository "$folder" # the user's repository may have been removed since the build
