@@ -4,6 +4,7 @@
 # Sets the array $service to the command. The service connects as libpq's variables say.
 choose_service() { # NAME [POOL-SIZE-OF-RAILS-OR-SPRING]
   local gunicorn=(PYTHONPATH="$python_apps" "${GUNICORN:-gunicorn}" --bind 127.0.0.1:0) framework=${1%_*}
+  local java=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC) # these start faster
   service=(env SERVICE="$1")
   case $1 in
     django | django_atomic | flask) service+=("${gunicorn[@]}" --threads 64 "protocol_$framework:app") ;;
@@ -34,12 +35,12 @@ choose_service() { # NAME [POOL-SIZE-OF-RAILS-OR-SPRING]
       local container=tomcat
       [ "$1" = java ] || container=jetty
       [ -e "$work/java" ] || "$apps/java/build.sh" "$work/java" >&2
-      service+=(java -cp "$work/java:$work/java/*" ProtocolService "$container" "$work/java")
+      service+=("${java[@]}" -cp "$work/java:$work/java/*" ProtocolService "$container" "$work/java")
       ;;
     spring_atomic)
       [ -e "$work/java" ] || "$apps/java/build.sh" "$work/java" >&2
       [ -e "$work/java/boot" ] || "$apps/java/boot/build.sh" "$work/java" >&2
-      service+=(POOL_SIZE="${2:-4}" java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
+      service+=(POOL_SIZE="${2:-4}" "${java[@]}")
       service+=(-cp "$work/java/boot:$work/java/boot/*" atomic.AtomicService)
       ;;
     *) echo "there is no service $1" >&2 && exit 2 ;;
