@@ -7,7 +7,8 @@ PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without th
 doctor=$build/idempotency-doctor
 . tests/tools/doctor/faults.sh
 # The tests write the history of pg_cron themselves. A real run would add a failure if it met one of their faults.
-start_server -c max_prepared_transactions=5 -c fsync=on -c cron.log_run=off
+# JIT would double the cost of each examination. tests/docs/cron_test.py runs the doctor with it.
+start_server -c max_prepared_transactions=5 -c fsync=on -c cron.log_run=off -c jit=off
 # The command line outweighs what a test stores with ALTER SYSTEM.
 sed -i 's/"-c" "fsync=o[nf]*"//g' "$cluster/data/postmaster.opts"
 tests/support/cluster.sh restart "$cluster"
