@@ -44,8 +44,11 @@ LOSE_A_CONNECTION = [
     "own_lost_reply_to_commit_leaves_a_mark",
     "own_hook_runs_once_after_a_lost_reply_to_close",
 ]
-# This rule ends sessions until it is told to stop, and Drogon does not replace them.
-LOSES_MANY_CONNECTIONS = "own_response_is_stored_when_the_database_is_back"
+# These rules end sessions until they are told to stop, and Drogon does not replace the sessions.
+LOSE_MANY_CONNECTIONS = [
+    "own_response_is_stored_when_the_database_is_back",
+    "own_sent_success_whose_write_was_lost_is_a_case",
+]
 
 
 class TrustingTrial(Trial):
@@ -82,7 +85,7 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
         for name, rule in sorted(RULES.items(), key=lambda item: "log" not in item[1].needs):
             if name in reasons:
                 print(f"# not offered: {name} ({reasons[name]})")
-            elif name not in [*LOSE_A_CONNECTION, LOSES_MANY_CONNECTIONS]:
+            elif name not in [*LOSE_A_CONNECTION, *LOSE_MANY_CONNECTIONS]:
                 yield name, functools.partial(try_on, service, rule.test)
     kills = {name: RULES[name].test for name in LOSE_A_CONNECTION}
     ours = (
@@ -93,8 +96,9 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
     )
     for name, test in (kills | {test.__name__: test for test in ours}).items():
         yield name, functools.partial(try_alone, test, *command, loses_connections=True)
-    name, command = LOSES_MANY_CONNECTIONS, [options.service, options.proxied, 16, 30_000]
-    yield name, functools.partial(try_alone, RULES[name].test, *command, loses_connections=True)
+    command = [options.service, options.proxied, 16, 30_000]
+    for name in LOSE_MANY_CONNECTIONS:
+        yield name, functools.partial(try_alone, RULES[name].test, *command, loses_connections=True)
 
 
 def handlers(options: argparse.Namespace) -> Iterator[Test]:
