@@ -71,7 +71,6 @@ class Run:
             self._warm_up(variant, setting)
             if variant.keys == "new":
                 self._check_that_a_retry_does_not_write(variant, setting)
-            self._burst(variant, setting, BURST)  # it makes plans, and fills caches
         return [
             {one: self._burst(one, setting, BURST) for one in self._shuffled(variants)}
             for _ in range(1 if self._is_trial else setting.rounds)
@@ -92,6 +91,7 @@ class Run:
         if name not in self._databases:
             installation = "SQL-only" if variant.is_sql_only else "extension"
             self._databases[name] = self._server.new_database(name, installation)
+            self._databases[name].execute(workload.MORE_PRINCIPALS)
             if is_django:
                 self._databases[name].execute(workload.DEFERRED_FOREIGN_KEYS)
         return self._databases[name]
@@ -109,7 +109,9 @@ class Run:
     def _warm_up(self, variant: Variant, setting: Setting) -> None:
         """Warms each variant of a process, because replays and keyless requests run other code."""
         key = (variant, self._service_of(variant, setting).process.pid)
-        if key not in self._warm:
+        if key in self._warm:
+            self._burst(variant, setting, BURST)  # another setting needs other plans
+        else:
             self._warm.add(key)
             compiles = variant.library in ("Express", "postgres.js") and not self._is_trial
             self._burst(variant, setting, WARM_UP_OF_NODE if compiles else WARM_UP)

@@ -27,7 +27,7 @@ def text_of_cell(cell: str | Figure, runs: Runs) -> str:
     runs = [run for run in runs if cell in run]
     if cell.metric == "round trips":
         last = runs[-1][cell]
-        return f"{last.times * last.baseline:.0f} for {last.baseline:.0f}"
+        return f"{last.times * last.baseline:.0f} (baseline {last.baseline:.0f})"
     if cell.is_amount:
         return median_and_range([round(run[cell].added * 1e6, -1) for run in runs], digits=0)
     digits = 2 if cell.variant.keys == "none" else 1

@@ -19,7 +19,7 @@ import processes
 from measuring import Dependencies, Run
 from page import write_page
 from postgres import ROOT, Server, output_of, running_server
-from services import BUILD, node_modules
+from services import BUILD, build_go_service, go, node_modules
 from tables import TABLES, figures_of
 
 # As users run it, except for checkpoints and vacuum, which would come in between, and the WAL
@@ -75,6 +75,7 @@ def origin(python: str, has_huge_pages: bool) -> str:
     versions = re.findall(r"^(?:Django|psycopg|fastapi|SQLAlchemy) .*", installed, re.MULTILINE)
     versions.append("Node " + output_of("node", "--version").lstrip("v"))
     versions.append("Rails " + output_of("ruby", "-r", "rails/version", "-e", "puts Rails.version"))
+    versions.append("Go " + go("env", "GOVERSION").removeprefix("go"))
     return (
         f"Commit {commit}, PostgreSQL {version} {pages} huge pages, "
         f"{len(CPUS)} CPUs ({model[1] if model else os.uname().machine}).\n{', '.join(versions)}."
@@ -83,9 +84,11 @@ def origin(python: str, has_huge_pages: bool) -> str:
 
 def set_up_dependencies(work: Path, stack: contextlib.ExitStack) -> Dependencies:
     """Installs the drivers and the peers, and starts Redis for the peers."""
-    python = str(work / "venv/bin/python")
-    output_of(sys.executable, "-m", "venv", work / "venv")
-    output_of(python, "-m", "pip", "install", *PYTHON_PACKAGES)
+    build_go_service()
+    venv = BUILD / "bench-venv"
+    python = str(venv / "bin/python")
+    output_of(sys.executable, "-m", "venv", venv)
+    output_of(python, "-m", "pip", "install", "--upgrade", *PYTHON_PACKAGES)
     output_of("npm", "install", "--no-audit", "--install-links", "--prefix", work, *NODE_PACKAGES)
     socket = work / "redis"
     command = ["redis-server", "--port", "0", "--unixsocket", str(socket), "--save", ""]

@@ -1,13 +1,13 @@
 """Starts the services in apps/.
 
-Each has the routes POST /transaction/HANDLER and, except in C++ and FastAPI, /autocommit/HANDLER.
-It gets these variables, and those of libpq:
+Each has the routes POST /transaction/HANDLER and, except in C++, Go and FastAPI,
+/autocommit/HANDLER. It gets these variables, and those of libpq:
 
     LIBRARY      a name of command_of(), which chooses the driver
     WAY          "no key" for the service without our library, or how it handles keys
     HANDLERS     a file with the handlers of workload.py, as JSON
     CONNECTIONS  the size of its pool, and the number of its threads
-    SQL_...      the statements of the way "SQL by hand"
+    SQL_...      the statements of a way that uses no library
 """
 
 import contextlib
@@ -35,6 +35,7 @@ from proxy import Proxy  # noqa: E402
 
 APPS = ROOT / "tests/bench/apps"
 BUILD = ROOT / os.environ.get("BUILD", "build")
+GO_SERVICE = BUILD / "tests/bench_service_go"
 NO_KEY = "no key"
 
 
@@ -45,6 +46,7 @@ def command_of(library: str, connections: int, python: str) -> list[str]:
     return {
         "libpq": [f"{BUILD}/tests/bench_service", "libpq"],
         "libpqxx": [f"{BUILD}/tests/bench_service", "libpqxx"],
+        "Go": [str(GO_SERVICE)],
         "Express": express,
         "postgres.js": express,
         "Django": django,
@@ -56,6 +58,17 @@ def command_of(library: str, connections: int, python: str) -> list[str]:
             *(f"--threads={connections}:{connections}", f"{APPS}/rails.ru"),
         ],
     }[library]
+
+
+def go(*arguments: str | Path) -> str:
+    """Runs go in the module of the conformance tests, which pins the toolchain and the driver."""
+    module = "tests/conformance/apps/go"
+    script = f'. {module}/toolchain.sh >&2; go -C {module} "$@"'
+    return output_of("bash", "-e", "-c", script, "go", *arguments)
+
+
+def build_go_service() -> None:
+    go("build", "-o", GO_SERVICE, APPS / "service.go")
 
 
 @functools.cache
@@ -137,7 +150,7 @@ def running_service(
         handlers.write_text(json.dumps([dataclasses.asdict(one) for one in workload.HANDLERS]))
         environment = {
             **os.environ,
-            **workload.SQL_BY_HAND,
+            **workload.STATEMENTS_OF_WAYS.get(way, {}),
             "LIBRARY": library,
             "WAY": way,
             "HANDLERS": str(handlers),

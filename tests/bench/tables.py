@@ -38,8 +38,8 @@ class Setting:
     rounds: int = 4
 
 
-TYPICAL = Setting(rounds=8)
-FAR = Setting(clients=1, delay=0.0005, waits_for_disk=True, rounds=2)
+TYPICAL = Setting(rounds=6)
+FAR = Setting(clients=1, delay=0.0005, waits_for_disk=True, rounds=6)
 
 
 @dataclass(frozen=True)
@@ -61,6 +61,8 @@ FASTAPI = Variant("FastAPI", mode="transaction")
 RAILS = Variant("Rails")
 LIBPQXX = Variant("libpqxx", mode="transaction")
 MARKS_FIRST = replace(LIBPQXX, way="AtMostOnce")
+GO = Variant("Go", mode="transaction")
+GO_MARKS_FIRST = replace(GO, way="AtMostOnce")
 OWN = "own commits"
 # The columns of the first table, and the libraries whose figures go there.
 COLUMNS = {
@@ -68,6 +70,7 @@ COLUMNS = {
     "Django": ("Django", "psycopg"),
     "libpq": ("libpq",),
     "libpqxx": ("libpqxx",),
+    "Go": ("Go",),
 }
 
 
@@ -96,9 +99,10 @@ def loads(title: str, variant: Variant) -> Row:
     ]
 
 
-ATOMIC = [EXPRESS, DJANGO, STAGE, LIBPQXX]
+ATOMIC = [EXPRESS, DJANGO, STAGE, LIBPQXX, GO]
+MARKING_FIRST = [MARKS_FIRST, GO_MARKS_FIRST]
 OWN_COMMITS = [replace(one, way=OWN) for one in (EXPRESS, DJANGO, LIBPQXX)]
-WITHOUT_KEY = [replace(one, keys="none") for one in (*OWN_COMMITS, STAGE)]
+WITHOUT_KEY = [replace(one, keys="none") for one in (*OWN_COMMITS, STAGE, GO_MARKS_FIRST)]
 # The true factor of these variants is 1, so their row shows the error of the method.
 COPIES_OF_BASELINES = [replace(one.baseline(), is_copy=True) for one in WITHOUT_KEY]
 ONCE = "writes exactly once"
@@ -119,6 +123,12 @@ TABLES: dict[str, list[Row]] = {
             ONCE,
             [replace(one, way="SQL by hand") for one in (EXPRESS, DJANGO, STAGE)],
         ),
+        peers("SQL by hand, on our table", ONCE, [replace(STAGE, way="SQL on our table")]),
+        peers(
+            "**`idempotency_begin` and `idempotency_complete`**",
+            ONCE,
+            [replace(STAGE, way="begin and complete")],
+        ),
         peers(
             "**Our function to copy**",
             ONCE,
@@ -126,10 +136,10 @@ TABLES: dict[str, list[Row]] = {
         ),
         peers("**One transaction**", ONCE, ATOMIC),
         peers("**Own commits**", AT_MOST_ONCE, OWN_COMMITS),
-        peers("**`AtMostOnce`**", REFUSED, [MARKS_FIRST]),
+        peers("**At most once**", REFUSED, MARKING_FIRST),
         peers("**One transaction**, managed server", ONCE, on_managed_server(ATOMIC)),
         peers("**Own commits**, managed server", AT_MOST_ONCE, on_managed_server(OWN_COMMITS)),
-        peers("**`AtMostOnce`**, managed server", REFUSED, on_managed_server([MARKS_FIRST])),
+        peers("**At most once**, managed server", REFUSED, on_managed_server(MARKING_FIRST)),
         peers("Our replay", "", [replace(one, keys="repeated") for one in ATOMIC]),
         peers("Our library, but no key", "", WITHOUT_KEY),
         peers("A copy of the baseline", "", COPIES_OF_BASELINES),
@@ -143,6 +153,8 @@ TABLES: dict[str, list[Row]] = {
         loads("`AtMostOnce`", MARKS_FIRST),
         loads("libpqxx", LIBPQXX),
         loads("libpqxx, own commits", replace(LIBPQXX, way=OWN)),
+        loads("Go", GO),
+        loads("Go, at most once", GO_MARKS_FIRST),
         loads("Express", EXPRESS),
         loads("Express, own commits", replace(EXPRESS, way=OWN)),
         loads("Django", DJANGO),

@@ -62,11 +62,13 @@ def main(folder: str, requests: str, pattern: str) -> None:
     with contextlib.ExitStack() as stack:
         database = Server(Path(folder), stack).new_database("services", "extension")
         for variant in WITHOUT_KEY:
-            if re.search(pattern, variant.library):
+            # Go has two pools, but count() reads only one session of PostgreSQL.
+            if variant.library != "Go" and re.search(pattern, variant.library):
                 plain = count(variant.baseline(), database, int(requests))
                 ours = count(variant, database, int(requests))
                 cells = [
-                    f"{own / 1000:,.0f} for {base / 1000:,.0f}" for own, base in zip(ours, plain)
+                    f"{own / 1000:,.0f} (baseline {base / 1000:,.0f})"
+                    for own, base in zip(ours, plain)
                 ]
                 factor = sum(ours) / sum(plain)
                 print(f"| {variant.library} | {' | '.join(cells)} | {factor:.2f} |", flush=True)

@@ -34,6 +34,11 @@ ALTER TABLE orders ADD FOREIGN KEY (sku) REFERENCES products INITIALLY DEFERRED;
 ALTER TABLE shipments ADD FOREIGN KEY (sku) REFERENCES products INITIALLY DEFERRED;
 ALTER TABLE effects ADD FOREIGN KEY (sku) REFERENCES products INITIALLY DEFERRED;
 """
+# With few principals, a foreign key check can scan their table, which penalizes handwritten SQL.
+MORE_PRINCIPALS = """
+INSERT INTO principals SELECT gen_random_uuid() FROM generate_series(1, 5000);
+ANALYZE principals;
+"""
 
 TYPICAL = [
     "SELECT name, price FROM products WHERE sku = $1",
@@ -55,6 +60,33 @@ SQL_BY_HAND = {
         ON CONFLICT DO NOTHING RETURNING true""",
     "SQL_FIND": "SELECT body FROM keys_by_hand WHERE user_id = $1 AND key = $2 AND hash = $3",
     "SQL_STORE": "UPDATE keys_by_hand SET status = 201, body = $3 WHERE user_id = $1 AND key = $2",
+}
+# The work of our two functions as plain SQL, which also replaces an expired key.
+SQL_ON_OUR_TABLE = {
+    "SQL_EXPIRE": """DELETE FROM idempotency_keys
+        WHERE principal_id = $1 AND key = $2 AND expires_at <= now()""",
+    "SQL_CLAIM": """INSERT INTO idempotency_keys
+            (principal_id, key, action, request_sha256, expires_at)
+        VALUES ($1, $2, 'orders.create', $3, now() + interval '1 day')
+        ON CONFLICT (principal_id, key) DO NOTHING RETURNING true""",
+    "SQL_FIND": """SELECT response_body::text FROM idempotency_keys
+        WHERE principal_id = $1 AND key = $2 AND request_sha256 = $3 AND state = 'completed'""",
+    "SQL_STORE": """UPDATE idempotency_keys
+        SET state = 'completed', response_status = 201, response_body = $3::text::jsonb
+        WHERE principal_id = $1 AND key = $2""",
+}
+# A replay needs only one call, but we do not time it, so it follows the same code as the others.
+BEGIN_AND_COMPLETE = {
+    "SQL_CLAIM": """SELECT true FROM idempotency_begin($1, $2, 'orders.create', $3)
+        WHERE outcome = 'started'""",
+    "SQL_FIND": "SELECT response_body::text FROM idempotency_begin($1, $2, 'orders.create', $3)",
+    # Like the UPDATE above, it does not send the stored body back.
+    "SQL_STORE": "SELECT idempotency_complete($1, $2, 201, $3::text::jsonb) IS NULL",
+}
+STATEMENTS_OF_WAYS = {
+    "SQL by hand": SQL_BY_HAND,
+    "SQL on our table": SQL_ON_OUR_TABLE,
+    "begin and complete": BEGIN_AND_COMPLETE,
 }
 
 

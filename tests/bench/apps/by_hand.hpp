@@ -1,4 +1,4 @@
-// The ways to run a handler on libpq alone: without a key, and with SQL by hand.
+// The ways to run a handler on libpq alone: without a key, and with the statements of workload.py.
 // They prepare their statements and send them together, as Stage does.
 #pragma once
 
@@ -97,6 +97,7 @@ inline std::string without_key(Pipeline& pipeline, const Request& request) {
 }
 
 inline std::string with_sql(Pipeline& pipeline, const Request& request) {
+    static const char* const expire = std::getenv("SQL_EXPIRE");
     static const char* const claim = std::getenv("SQL_CLAIM");
     static const char* const find = std::getenv("SQL_FIND");
     static const char* const store = std::getenv("SQL_STORE");
@@ -105,6 +106,9 @@ inline std::string with_sql(Pipeline& pipeline, const Request& request) {
            reinterpret_cast<unsigned char*>(hash.data()));
 
     pipeline.send("BEGIN");
+    if (expire != nullptr) {
+        pipeline.send(expire, {request.user, request.key});
+    }
     pipeline.send_with_bytes(claim, request.user, request.key, hash);
     if (pipeline.flush().empty()) {
         pipeline.send_with_bytes(find, request.user, request.key, hash);
