@@ -89,6 +89,7 @@ test_package() {
   test_that 'gofmt' finds_nothing gofmt -l client/go "$module"
   test_that 'the module requires nothing' test "$(go -C client/go list -m all | wc -l)" = 1
   test_that 'go vet' go -C "$module" vet -race . ./hello pg-idempotency/idempotency
+  test_that 'go vet of the benchmark' go -C "$module" vet -race "$PWD/tests/bench/apps/service.go"
   test_that 'staticcheck' go -C "$module" tool staticcheck pg-idempotency/idempotency
   test_that 'the tests without a database' go_test client/go .
   test_that 'the fingerprints of random documents' tests/faults/fuzz/differential.py -- \
