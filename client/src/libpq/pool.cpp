@@ -171,7 +171,7 @@ std::shared_ptr<Pool::State> Pool::State::create(std::string conninfo, std::size
     // A child of fork() never frees its parent's state, because PQfinish would end the parent's sessions.
     const auto free_if_ours = [](const State* unused) {
         if (unused->process == getpid()) {
-            delete unused;
+            delete unused;  // NOLINT(cppcoreguidelines-owning-memory): this is the deleter of a shared_ptr
         }
     };
     std::shared_ptr<State> state(new State{std::move(conninfo), size, options, {}, {}, {}}, free_if_ours);
@@ -191,7 +191,7 @@ const std::shared_ptr<Pool::State>& Pool::State::of_this_process(const std::shar
         (*child)->database_timeout = parent.database_timeout.load();
         (*child)->lifetime = parent.lifetime.load();
         if (std::shared_ptr<State>* none = nullptr; !parent.after_fork.compare_exchange_strong(none, child)) {
-            delete child;  // another thread was first
+            delete child;  // NOLINT(cppcoreguidelines-owning-memory): another thread was first
         }
     }
     return *state;
