@@ -19,6 +19,7 @@ ProcessWaits& waits_of_this_process() {
 
 Waiting::Waiting(ProcessWaits& process, std::string name) : process_(process), name_(std::move(name)) {
     const std::scoped_lock lock(process_.mutex);
+    // NOLINTNEXTLINE(cppcoreguidelines-prefer-member-initializer): the read needs the lock
     has_met_attempt_here_ = process_.running.contains(name_);
 }
 
