@@ -6,13 +6,19 @@
 #include <cstdarg>
 #include <cstdlib>
 #include <new>
+#include <string_view>
 
 #include <openssl/evp.h>
 
 #include "pg/server.hpp"
 
+extern "C" {
+#include "utils/pgstat_internal.h"
+}
+
 // Every program that starts the server loads this as well: it must not need the server's variables.
 #pragma weak SPI_result
+#pragma weak TopMemoryContext
 
 namespace {
 
@@ -72,6 +78,23 @@ void may_raise(Kind when) {
     }
 }
 
+/// If pgstat_get_entry_ref_cached gets no memory, it leaves a bad pointer in its hash table, and PostgreSQL crashes at
+/// the end of the session, also without the extension. So its memory context gets free chunks in advance.
+void reserve_memory_for_statistics(MemoryContext context) {
+    if (std::string_view(context->name) == "PgStat Shared Ref") {
+        void* chunks[1000];
+        for (void*& chunk : chunks) {
+            chunk = MemoryContextAlloc(context, sizeof(PgStat_EntryRef));
+        }
+        for (void* chunk : chunks) {
+            pfree(chunk);
+        }
+    }
+    for (MemoryContext child = context->firstchild; child != nullptr; child = child->nextchild) {
+        reserve_memory_for_statistics(child);
+    }
+}
+
 }  // namespace
 
 extern "C" {
@@ -113,6 +136,7 @@ void __wrap_RegisterXactCallback(XactCallback callback, void* argument) {
         return;
     }
     has_settings = true;
+    reserve_memory_for_statistics(TopMemoryContext);
     DefineCustomEnumVariable("anomaly.kind", "What fails.", nullptr, &kind, allocation, kinds, PGC_USERSET, 0, nullptr,
                              nullptr, nullptr);
     DefineCustomIntVariable("anomaly.fail_at", "Which call.", nullptr, &fail_at, 0, 0, INT_MAX, PGC_USERSET, 0, nullptr,
