@@ -38,6 +38,8 @@ plans() { # GOAL STEP...: of installing and the two builds, make would do exactl
   diff <(echo "${*:2}") <(sed -nE 's/.*(packages)\.sh.*/\1/p; s/.*building the (extension).*/\1/p; s/.*--target (.*) --parallel.*/\1/p' "$work/plan" | xargs)
 }
 test_that 'an unknown suite installs and builds nothing' plans check-nonsense
+PART=nonsense test_that 'an unknown part installs and builds nothing' plans check-all
+PART=regress test_that 'a part builds only what it needs' plans check-all packages extension
 test_that 'a linter needs no build' plans check-lint packages
 test_that 'an SQL suite needs only the extension' plans check-regress packages extension
 test_that 'the doctor needs only its own program' plans check-doctor packages extension idempotency-doctor
