@@ -23,6 +23,7 @@ start_sanitized_server() {
     tar -x -C "$source"
   make -s -j "$jobs" -C "$source/extension" INSTRUMENT='-O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer'
   conninfo=$("$source/tests/support/cluster.sh" start "$cluster")
+  export PGHOST=$cluster PGPORT=5432 PGUSER=postgres
   chmod 777 "$work/reports"
   # Its first allocation must not come from inside a library's bindtextdomain, which holds a lock that starting up takes too.
   gcc -shared -fPIC -Wl,-z,initfirst -x c - -o "$work/first.so" <<<'void *malloc(unsigned long); void *early;
@@ -34,7 +35,7 @@ start_sanitized_server() {
     tests/support/cluster.sh restart "$cluster"
 }
 installcheck() {
-  PGHOST=$cluster PGPORT=5432 PGUSER=postgres make -s -C "$source/extension" installcheck ||
+  make -s -C "$source/extension" installcheck ||
     { cat "$source/extension"/*/regression.diffs "$source/extension/regression.diffs"; return 1; }
 }
 # Reports of errors, and of leaks whose first frame outside the C++ library is ours: the server's own are its custom.
@@ -60,7 +61,7 @@ if want server || want client; then start_sanitized_server; else start_server; f
 export IDEMPOTENCY_TEST_CONNINFO=$conninfo
 if want server; then
   test_that 'regress and isolation, server' installcheck
-  PGHOST=$cluster PGPORT=5432 PGUSER=postgres test_that 'generated JSON, server' /usr/bin/python3 tests/regress/random_json.py 10000
+  test_that 'generated JSON, server' /usr/bin/python3 tests/regress/random_json.py 10000
 fi
 if want client; then
   compile "$build/asan" address,undefined unit_tests idempotency-fingerprint idempotency-openapi orders_server integration_tests \
