@@ -50,6 +50,8 @@ arguments=("${@:2}") has_chosen_tests=${2:+yes}
 [ "${1:-oldest}" != oldest ] || passes_with oldest "$(pythons | sed -n 1p)" psycopg2 "${oldest[@]}"
 [ "${1:-newest}" != newest ] || passes_with newest "$(pythons | tail -n 1)" psycopg "${newest[@]}"
 if [ "${1:-newest}" = newest ] && [ $# -le 1 ]; then
+  test_that 'the newest versions recover from failovers' \
+    env GUNICORN="$work/newest/bin/gunicorn" tests/conformance/apps/run.sh --failover django,flask,fastapi
   passes_between fastapi==0.141.1 test_fastapi_protect.py router # 0.137 to 0.141 serve included routers in their own way
   passes_between fastapi==0.115.11 test_bodies.py fastapi        # 0.106 to 0.117 have no stack that ends after the response
   passes_between fastapi==0.115.11 test_fastapi_tasks.py fastapi

@@ -1,5 +1,6 @@
 """What an application does to survive a failover. Only the rules about failovers switch it on."""
 import os
+from importlib.metadata import version
 from typing import Any
 
 SECONDS = int(os.environ.get("APPLICATION_TIMEOUT", 0))
@@ -17,6 +18,13 @@ def is_read_only(error: BaseException | None) -> bool:
     return "25006" in (getattr(error, "pgcode", None), getattr(error, "sqlstate", None))
 
 
+def hangs_in_close(engine: Any) -> bool:
+    """SQLAlchemy 2 closes gracefully, and old versions of asyncpg then wait for a dead server."""
+    if engine.driver != "asyncpg" or version("sqlalchemy").startswith("1."):
+        return False
+    return [int(number) for number in version("asyncpg").split(".")[:2]] < [0, 32]
+
+
 def prepare_engine(engine: Any) -> None:
     from sqlalchemy import event  # the service of Django does without SQLAlchemy
 
@@ -31,3 +39,9 @@ def prepare_engine(engine: Any) -> None:
         is_of_handler = "idempotency_" not in (context.statement or "")
         if is_of_handler and (is_read_only(error) or isinstance(error, TimeoutError)):
             context.is_disconnect = context.invalidate_pool_on_disconnect = True
+
+    if hangs_in_close(engine):
+
+        @event.listens_for(engine, "invalidate")
+        def terminate(connection: Any, record: Any, error: Any) -> None:
+            connection.driver_connection.terminate()
