@@ -42,8 +42,8 @@ def server() -> Iterator[Server]:
 def bare_shop(server: Server, tmp_path: Path) -> Shop:
     """It has only the application's own tables."""
     shop = Shop(server, tmp_path)
-    shop.create_database()
     shop.create_administrator()
+    shop.create_database("admin")
     shop.sql("migrations", "CREATE TABLE public.ledger (entry text); GRANT ALL ON ledger TO app")
     return shop
 

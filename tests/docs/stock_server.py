@@ -62,13 +62,13 @@ class Shop:
         self.shell(SUPERUSER, "sudo -u postgres psql -v ON_ERROR_STOP=1", stdin=reset)
         self.shell(SUPERUSER, manual.example("install-server"))
 
-    def create_database(self) -> None:
+    def create_database(self, administrator: str = SUPERUSER) -> None:
         """Gives the database of a tutorial its owner and the role of its service."""
-        self.shell(SUPERUSER, manual.example("start-install"))
-        self.create_owner()
+        self.shell(administrator, manual.example("start-install"))
+        self.create_owner(administrator)
 
-    def create_owner(self) -> None:
-        self.psql(SUPERUSER, manual.example("production-database"))
+    def create_owner(self, administrator: str = SUPERUSER) -> None:
+        self.psql(administrator, manual.example("production-database"))
         self.shell(SUPERUSER, manual.example("production-passwords"))
 
     def create_roles(self, administrator: str = SUPERUSER) -> None:
@@ -77,7 +77,8 @@ class Shop:
 
     def create_administrator(self) -> None:
         """The role admin is what a provider gives to its customer in place of a superuser."""
-        self.psql(SUPERUSER, "CREATE ROLE admin LOGIN CREATEROLE PASSWORD 'change-me'")
+        statement = "CREATE ROLE admin LOGIN CREATEDB CREATEROLE PASSWORD 'change-me'"
+        self.shell(SUPERUSER, f'psql postgres --command "{statement}"')
         self.save_password("admin")
 
     def save_password(self, role: str) -> None:
