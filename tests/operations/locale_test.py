@@ -36,9 +36,9 @@ def server() -> Iterator[str]:
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o755)
         cluster = Path(folder, "c")
-        # With LANGUAGE, gettext translates in any locale but C, so no German locale is needed.
-        script = ["env", "LANGUAGE=de", "tests/support/cluster.sh"]
-        conninfo = run(*script, "start", cluster)
+        run("localedef", "--inputfile=de_DE", "--charmap=UTF-8", f"{folder}/de_DE.UTF-8")
+        script = ["env", f"LOCPATH={folder}", "tests/support/cluster.sh"]
+        conninfo = run(*script, "start", cluster, "-c", "lc_messages=de_DE.UTF-8")
         try:
             # The server is a copy, and looks for its translations next to itself.
             translations = run(os.environ.get("PG_CONFIG", "pg_config"), "--localedir")

@@ -30,6 +30,7 @@ run() { # COMMAND
   # shellcheck disable=SC2016
   unshare --mount --pid --ipc --fork --kill-child bash -c '
     mount -t proc proc "$1/proc" && mount -t tmpfs -o mode=1777 tmpfs "$1/dev/shm" &&
+    mount -t devpts -o newinstance,ptmxmode=666 devpts "$1/dev/pts" &&
     exec chroot "$1" env -i HOME=/root LANG=C.UTF-8 DEBIAN_FRONTEND=noninteractive \
       PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin bash -c "$2"' inside "$folder" "$1" </dev/null
 }
