@@ -33,7 +33,8 @@ def run_test(fault: Fault, conninfo: str, service_conninfo: str) -> str:
         options = ["--timeout=5", "--service", "reference", "--log", log.name]
         if fault in FAULTS_IN_FAILOVERS:
             command = ["env", "APPLICATION_TIMEOUT=1", "LIBRARY_TIMEOUT=1", *command]
-            options += ["--timeout=10", "--failover", conninfo_to_dict(service_conninfo)["port"]]
+            port = conninfo_to_dict(service_conninfo)["port"]
+            options += ["--timeout=10", "--failover", str(port)]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True) as service:
             try:
                 assert service.stdout is not None

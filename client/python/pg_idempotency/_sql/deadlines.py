@@ -73,7 +73,7 @@ class AsyncpgDeadline(Deadline):
         self._timer = self._loop.call_later(self.seconds, self._expire, wait_for_key)
         self._replaces_config = bool(command_timeout) and hasattr(self._config, "_replace")
         if self._replaces_config:
-            native._config = self._config._replace(command_timeout=None)
+            native._config = native._config._replace(command_timeout=None)
 
     def stop(self) -> None:
         self._timer.cancel()
