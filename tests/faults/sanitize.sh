@@ -10,7 +10,7 @@ cluster=$work/c
 source=$work/source
 want() { [[ " $parts " == *" $1 "* ]]; }
 
-# A build of its own; what is not needed is not built. Optimizing it would take longer than its tests do.
+# A build of its own; what is not needed is not built. It compiles faster without optimization.
 compile() { # FOLDER SANITIZERS TARGET...
   cmake -S client -B "$1" -DIDEMPOTENCY_TESTS=ON -DCMAKE_UNITY_BUILD=ON -DIDEMPOTENCY_SANITIZE="$2" -DCMAKE_BUILD_TYPE=None -DCMAKE_CXX_FLAGS=-g1 >"$work/log" 2>&1 &&
     cmake --build "$1" --parallel "$jobs" --target "${@:3}" >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
