@@ -99,7 +99,8 @@ public:
         own_commits::Exchange exchange(service_, std::move(operation), std::move(request));
         const auto executor = co_await asio::this_coro::executor;
 #if BOOST_VERSION >= 107700
-        const auto without_cancellation = asio::bind_cancellation_slot(asio::cancellation_slot(), asio::use_awaitable);
+        // Boost 1.83 does not accept this token if it is const.
+        auto without_cancellation = asio::bind_cancellation_slot(asio::cancellation_slot(), asio::use_awaitable);
 #else
         const auto without_cancellation = asio::use_awaitable;
 #endif
