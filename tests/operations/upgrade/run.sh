@@ -86,7 +86,7 @@ for installation in extension portable; do
   done
 done
 
-for old in 1.4 1.5 1.7; do
+for old in 1.4 1.5 1.7 1.8; do
   use_services "$old"
   for installation in extension portable; do
     has_history || [ "$installation" = extension ] || continue
