@@ -42,4 +42,4 @@
 package idempotency
 
 // Version is the version of pg_idempotency that this package belongs to.
-const Version = "1.8.0"
+const Version = "1.9.0"

@@ -64,8 +64,8 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.version = '1.8';
-SET LOCAL idempotency_migrate.portable_hash = 'd99f1c4437dd4dbdbb922075e6b21c3aed57c9017b0145543977884e34670dea';
+SET LOCAL idempotency_migrate.version = '1.9';
+SET LOCAL idempotency_migrate.portable_hash = '3ac2267e973f1f5dea747121afdfc58dead842d5f09426d8897516fa5a8a7524';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -501,10 +501,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
 -- Settings.
 
 -- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.8'$$;
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.9'$$;
 
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
-CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.8" CHECK (true);
+CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.9" CHECK (true);
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
