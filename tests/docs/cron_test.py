@@ -1,4 +1,4 @@
-"""Schedules the cleanup as the production guide and the doctor say, and waits for real runs.
+"""Schedules the cleanup as the manual and the doctor say, and waits for real runs.
 
 pg_cron starts its jobs on the minute. So each scenario has a server, and all wait side by side.
 """
@@ -6,6 +6,7 @@ pg_cron starts its jobs on the minute. So each scenario has a server, and all wa
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -20,10 +21,11 @@ Scenario = Callable[[Shop], None]
 SCENARIOS: list[Scenario] = []
 # One key is alive, and the others fill several batches.
 KEYS = """
-    INSERT INTO principals VALUES (gen_random_uuid());
-    INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, expires_at)
+    INSERT INTO idempotency.principals VALUES (gen_random_uuid());
+    INSERT INTO idempotency.idempotency_keys
+      (principal_id, key, action, request_sha256, state, expires_at)
     SELECT id, gen_random_uuid(), 'a', '', 'completed', now() + (1 - 2 * n) * interval '1 day'
-    FROM principals, generate_series(0, 2500) AS n"""
+    FROM idempotency.principals, generate_series(0, 2500) AS n"""
 
 
 def scenario(function: Scenario) -> Scenario:
@@ -32,18 +34,23 @@ def scenario(function: Scenario) -> Scenario:
 
 
 def install_extension(shop: Shop) -> None:
-    shop.shell(SUPERUSER, example("cpp-check"))
+    shop.shell(SUPERUSER, example("setup-extension"))
     shop.psql(SUPERUSER, KEYS)
 
 
 def install_sql_only(shop: Shop) -> None:
-    shop.shell("migrations", example("install-sql-only").strip() + " --schema idempotency")
-    shop.psql("migrations", KEYS)
+    shop.create_roles()
+    shop.shell(SUPERUSER, example("setup-sql-only"))
+    shop.psql("shop_owner", KEYS)
 
 
-def load_without_background_workers(shop: Shop) -> None:
-    lines = example("cron-load").splitlines()
-    shop.shell(SUPERUSER, "\n".join(line for line in lines if "background_workers" not in line))
+def schedule(shop: Shop) -> None:
+    shop.shell(SUPERUSER, example("setup-cron-load") + example("setup-cron"))
+
+
+def save_password_on_server(shop: Shop, role: str) -> None:
+    command = "sudo -u postgres sh -c 'umask 077; cat >>$HOME/.pgpass'"
+    shop.shell(SUPERUSER, command, stdin=f"*:*:*:{role}:change-me")  # some editors add no newline
 
 
 def finding(shop: Shop) -> dict[str, Any]:
@@ -67,59 +74,91 @@ def follow_the_doctor(shop: Shop) -> None:
 def wait_for_run(shop: Shop, expected: str, database: str = "postgres") -> None:
     """A reader waits for five minutes. The test moves the run to the next minute."""
     shop.psql(SUPERUSER, "SELECT cron.alter_job(jobid, '* * * * *') FROM cron.job", database)
+    wait_for(shop, example("cron-runs"), expected, database)
+
+
+def wait_for(shop: Shop, query: str, expected: str, database: str) -> None:
     deadline = time.monotonic() + 300
-    while not (run := shop.psql(SUPERUSER, example("cron-runs"), database)).startswith(expected):
-        assert time.monotonic() < deadline, run
+    while not (result := shop.psql(SUPERUSER, query, database)).startswith(expected):
+        assert time.monotonic() < deadline, result
         time.sleep(2)
 
 
 def assert_that_the_job_cleans_up(shop: Shop, database: str = "postgres") -> None:
     wait_for_run(shop, "succeeded", database)
-    assert shop.psql("app", "SELECT expires_at > now() FROM idempotency_keys") == "t"
-    assert finding(shop)["status"] == "ok"
+    assert (
+        shop.psql("shop_app", "SELECT expires_at > now() FROM idempotency.idempotency_keys") == "t"
+    )
+    assert shop.shell(SUPERUSER, example("production-doctor")).startswith("ok:")
+    is_privileged = "SELECT rolsuper FROM cron.job JOIN pg_roles ON rolname = username"
+    assert set(shop.psql(SUPERUSER, is_privileged, database).split()) == {"f"}
     shop.psql(SUPERUSER, example("packages-unschedule"), database)
     assert "not scheduled" in finding(shop)["found"]
 
 
 @scenario
-def job_in_postgres(shop: Shop) -> None:
+def job_beside_another_job(shop: Shop) -> None:
     install_extension(shop)
-    shop.shell(SUPERUSER, example("cron-load"))
-    shop.psql(SUPERUSER, example("cron-in-postgres"))
+    save_password_on_server(shop, "shop_owner")
+    schedule(shop)
+    other_job = """SELECT cron.schedule_in_database('other', '* * * * *',
+        'BEGIN; INSERT INTO orders DEFAULT VALUES; COMMIT', 'shop', 'shop_owner')"""
+    shop.psql(SUPERUSER, other_job, "postgres")
     assert_that_the_job_cleans_up(shop)
+    wait_for(shop, "SELECT count(*) > 0 FROM orders", "t", "shop")
 
 
 @scenario
 def job_in_the_database_of_the_application(shop: Shop) -> None:
     install_sql_only(shop)
-    shop.shell(SUPERUSER, example("cron-database") + "\n" + example("cron-load"))
-    said = shop.psql(SUPERUSER, example("cron-in-shop"))
+    shop.create_operators()
+    shop.shell(SUPERUSER, "sudo pg_conftool set cron.database_name shop")
+    shop.shell(SUPERUSER, "sudo pg_conftool set cron.use_background_workers on")
+    shop.shell(SUPERUSER, example("setup-cron-load"))
+    shop.psql(SUPERUSER, "CREATE EXTENSION pg_cron; " + example("cron-grant"))
+    said = shop.psql("shop_cleaner", example("cron-in-shop"))
     confirmation = said[said.index("SELECT") : said.index(";")]
     assert_that_the_job_cleans_up(shop, "shop")
-    assert "succeeded|" in shop.psql("cleaner", confirmation)
+    assert "succeeded|" in shop.psql("shop_cleaner", confirmation)
 
 
 @scenario
-def job_of_an_administrator_who_is_no_superuser(shop: Shop) -> None:
-    shop.create_administrator()
-    shop.shell(SUPERUSER, example("cron-load"))
-    of_the_provider = """
-        CREATE EXTENSION pg_cron;
-        GRANT USAGE ON SCHEMA cron TO admin;
-        GRANT EXECUTE ON FUNCTION cron.schedule_in_database TO admin"""
-    shop.psql(SUPERUSER, of_the_provider, "postgres")
+def job_on_a_managed_server(shop: Shop) -> None:
     install_sql_only(shop)
-    shop.psql(SUPERUSER, "GRANT idempotency_worker TO admin")
-    shop.psql("admin", example("cron-in-postgres").replace(",\n  username => 'cleaner'", ""))
+    shop.shell(SUPERUSER, example("setup-cron-load"))
+    save_password_on_server(shop, "shop_owner")  # the provider lets jobs log in
+    grants = """
+        CREATE EXTENSION pg_cron;
+        GRANT USAGE ON SCHEMA cron TO shop_owner;
+        GRANT EXECUTE ON FUNCTION cron.schedule_in_database TO shop_owner;
+        GRANT idempotency_worker TO shop_owner"""
+    shop.psql(SUPERUSER, grants, "postgres")
+    [statement] = re.findall(r"SELECT cron[^;]+", example("setup-cron"))
+    shop.psql("shop_owner", statement.replace(", 'shop_cleaner'", ""), "postgres")
     assert_that_the_job_cleans_up(shop)
 
 
 @scenario
-def job_that_logs_in_with_a_password(shop: Shop) -> None:
-    install_sql_only(shop)
-    load_without_background_workers(shop)
-    shop.shell(SUPERUSER, "sudo -u postgres sh", stdin=example("production-passwords"))
-    shop.psql(SUPERUSER, example("cron-in-postgres"))
+def security_notice_repairs_the_set_up_of_1_8(shop: Shop) -> None:
+    shop.schema = "public"
+    shop.shell(SUPERUSER, example("setup-cron-load"))
+    old_set_up = rf"""
+        CREATE EXTENSION pg_idempotency;
+        SELECT idempotency_install();
+        GRANT idempotency_app TO shop_app;
+        GRANT SELECT ON principals, idempotency_keys TO pg_database_owner;
+        {KEYS};
+        \connect postgres
+        CREATE EXTENSION pg_cron;
+        SELECT cron.schedule_in_database('idempotency_cleanup shop', '*/5 * * * *',
+          'CALL public.idempotency_cleanup(NULL::integer)', 'shop')"""
+    shop.psql(SUPERUSER, old_set_up)
+    shop.psql(SUPERUSER, example("notice-schema"))
+    job = example("setup-cron").replace(example("packages-cleanup"), example("notice-command"))
+    shop.shell(SUPERUSER, job)
+    shop.psql(SUPERUSER, example("notice-unschedule"), "postgres")
+    assert "must be owner" in shop.psql("shop_owner", "ALTER SCHEMA public RENAME TO a", status=3)
+    shop.psql("shop_owner", "CREATE TABLE refunds ()")
     assert_that_the_job_cleans_up(shop)
 
 
@@ -134,8 +173,8 @@ def doctor_sets_up_a_job(shop: Shop) -> None:
 @scenario
 def doctor_repairs_a_failed_login(shop: Shop) -> None:
     install_extension(shop)
-    load_without_background_workers(shop)
-    shop.psql(SUPERUSER, example("cron-in-postgres"))
+    without_password_file = example("setup-cron").replace(".pgpass", "elsewhere")
+    shop.shell(SUPERUSER, example("setup-cron-load") + without_password_file)
     assert finding(shop)["status"] != "ok"
     wait_for_run(shop, "failed|connection failed")
     assert finding(shop)["status"] == "warning"
@@ -146,12 +185,10 @@ def doctor_repairs_a_failed_login(shop: Shop) -> None:
 @scenario
 def doctor_repairs_a_role_that_may_not_connect(shop: Shop) -> None:
     install_extension(shop)
-    shop.shell(SUPERUSER, example("cron-load"))
-    shop.psql(SUPERUSER, example("cron-in-postgres"))
+    schedule(shop)
     hardening = """
-        REVOKE CONNECT ON DATABASE shop FROM PUBLIC;
-        GRANT CONNECT ON DATABASE shop TO app;
-        ALTER ROLE cleaner NOLOGIN"""
+        REVOKE CONNECT ON DATABASE shop FROM shop_cleaner;
+        ALTER ROLE shop_cleaner NOLOGIN"""
     shop.psql(SUPERUSER, hardening)
     assert finding(shop)["status"] == "warning"
     follow_the_doctor(shop)
@@ -162,7 +199,6 @@ def run_on_new_server(function: Scenario, folder: Path) -> None:
     with stock_server() as server:
         shop = Shop(server, folder)
         shop.create_database()
-        shop.create_roles()
         function(shop)
 
 

@@ -17,59 +17,44 @@ pages=("$@")
 parts=$work/parts
 for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$page"; done
 
-in_blocks() { grep -rqE --include='*.'{sql,sh,console} "$1" "$parts/$2"; }        # PATTERN PAGE
-installs() { in_blocks '^createdb shop|CREATE EXTENSION .*pg_idempotency' "$1"; } # PAGE
-example() { tests/support/manual.py example "$1"; }                               # LABEL
+example() { tests/support/manual.py example "$1"; } # LABEL
 
 # What the reader has typed on earlier pages.
-earlier_commands() { example "$1" >"$work/earlier" && paste_sh "$work/earlier"; } # LABEL
-earlier_sql() {                                                                   # LABEL
-  { echo "$for_packages" && example "$1"; } | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 shop
-}
-set_up_roles() {
-  earlier_commands start-install
-  earlier_sql production-database
-  earlier_sql production-roles
-  earlier_sql packages-grant
-  earlier_commands production-passwords
-}
-install() { # up|portable SCHEMA
-  [ "$1" = up ] || installer=migrations
-  log_in "$installer"
-  migrations/migrate "$1" dbname=shop --schema "$2" >"$work/log" 2>&1 || { cat "$work/log" && return 1; }
-  earlier_sql production-grants
-  log_in 'a superuser'
+earlier_commands() { # LABEL...
+  local label
+  for label in "$@"; do
+    example "$label" >"$work/earlier"
+    paste_sh "$work/earlier" 2>"$work/log" || { cat "$work/log" && return 1; }
+  done
 }
 start_afresh() {
   start_stock_server
   installer='a superuser'
 }
+create_database() { earlier_commands install-server setup-database setup-examples; }
 
-# The schema public gets the extension. The schema idempotency gets the SQL-only installation, unless the page is about the extension.
-read_page() { # PAGE SCHEMA
-  local pasted=("$parts/$1"/*) first_role=app kind=up
-  [ "$2" = public ] || grep -rqE '^ALTER EXTENSION|migrations/partitioned$' "$parts/$1" || kind=portable
+read_page() { # PAGE extension|sql-only
+  local first_role=shop_app
   start_afresh
-  in_blocks createuser "$1" || earlier_commands install-server
-  if in_blocks '^createdb shop' "$1"; then
-    first_role='a superuser' # a tutorial comes before the other roles
-  elif [ "$1" = README.md ]; then
-    createdb shop # "a new database"
-    earlier_commands start-cron-load
-  elif [ "$2" = public ] && installs "$1"; then
-    set_up_roles
-  else
-    set_up_roles
-    install "$kind" "$2"
-    # The user of a package skips the installation of the page.
-    if installs "$1"; then
-      until [[ $(<"${pasted[1]}") == *"$for_packages"* ]]; do pasted=("${pasted[@]:1}"); done
-    fi
-  fi
-  paste_page "$1 in the schema $2" "${pasted[@]}" || failed=1
+  [ "$1" = docs/setup.md ] || create_database
+  case "$1 $2" in
+    docs/setup.md* | README.md*) ;;
+    docs/getting-started.md*) # it continues the README
+      first_role='a superuser'
+      earlier_commands readme-extension setup-cron-load setup-cron readme-user
+      example readme-sql | psql --no-psqlrc --set ON_ERROR_STOP=1 -h localhost -U shop_app shop >/dev/null
+      ;;
+    *extension) earlier_commands setup-extension ;;
+    *sql-only)
+      installer=shop_owner
+      earlier_commands setup-roles setup-sql-only
+      ;;
+  esac
+  paste_page "$1 ($2)" "$parts/$1"/* || failed=1
 }
-is_for_packages() { # PAGE
-  [[ ! $1 =~ /(stage|libpqxx|drogon|drivers)\.md$ ]] && { ! installs "$1" || grep -rqF "$for_packages" "$parts/$1"; }
+is_also_for_sql_only() { # PAGE
+  [[ ! $1 =~ ^README|/(setup|getting-started|stage|libpqxx|drogon|drivers)\.md$ ]] &&
+    ! grep -rqE '^ALTER EXTENSION|migrations/partitioned$' "$parts/$1"
 }
 # The reader only asks make what it would do, so its commands need no database.
 needs_database() { # PAGE
@@ -78,6 +63,8 @@ needs_database() { # PAGE
 }
 
 own_transaction() {
+  sql shop "$(example setup-service-path)"
+  local -x PGHOST=localhost PGUSER=shop_app
   # shellcheck disable=SC2046
   g++ -std=c++20 client/examples/own_transaction.cpp -o "$work/own" $(pkg-config --cflags --libs idempotency libpq) &&
     "$work/own" >"$work/first" && "$work/own" >"$work/second" &&
@@ -95,12 +82,11 @@ at_most_once_tutorial() {
 }
 hello_py() {
   example start-requests |
-    sed "s|build/shop|PYTHONPATH=client/python /usr/bin/python3 $checkout/client/examples/hello.py|" >"$work/requests"
-  earlier_commands start-drop && earlier_commands start-install && paste_console "$work/requests" &&
+    sed "s|PGHOST=.* build/shop|PYTHONPATH=client/python /usr/bin/python3 $checkout/client/examples/hello.py|" >"$work/requests"
+  dropdb --force shop && createdb shop && sql shop 'CREATE TABLE orders (sku text, quantity integer)' &&
+    paste_console "$work/requests" &&
     stop_service "$service" && is 1 shop 'SELECT count(*) FROM orders'
 }
-# Waiting for the README's own job would take five minutes.
-has_job_of_tutorial() { [[ $(example start-cron) == *"$(example readme-cron | sed 's|\*/5|*|')" ]]; }
 is_in_existing_cpp() { # LABEL
   [[ $(<client/examples/existing.cpp) == *"$(tests/support/manual.py example "$1" | sed 's/^/    /')"* ]]
 }
@@ -118,14 +104,12 @@ check_results() { # PAGE
     test_that 'the page shows a part of existing.cpp' is_in_existing_cpp at-most-once
     test_that 'the tutorial of at_most_once.hpp runs' at_most_once_tutorial
     test_that 'the programs in C++ made one order each' is $'B-2|1\nC-3|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
-  elif [ "$1" = README.md ]; then
-    test_that "$1: its job is the job that runs in the tutorial" has_job_of_tutorial
   elif [ "$1" = docs/getting-started.md ]; then
-    test_that "$1: its requests made one order" is 1 shop 'SELECT count(*) FROM orders'
+    test_that "$1: its requests made one order" is 1 shop 'SELECT count(*) FROM orders WHERE quantity = 2'
     test_that "$1: a random UUID is a key afterwards" \
-      is t shop "SELECT idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
+      is t shop "SELECT idempotency.idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
     test_that "$1: JSON keeps its bytes afterwards" is '{"b":1,"a":2}' shop \
-      "INSERT INTO principals VALUES (idempotency_key('user', '1'))" BEGIN "$close_with_json" ROLLBACK
+      "$search_path" "INSERT INTO principals VALUES (idempotency_key('user', '1'))" BEGIN "$close_with_json" ROLLBACK
     test_that 'hello.py answers the same requests' hello_py
   fi
 }
@@ -134,9 +118,9 @@ for page in "${pages[@]}"; do
     paste_page "$page" "$parts/$page"/* || failed=1
     continue
   fi
-  for schema in public idempotency; do
-    [ "$schema" = public ] || is_for_packages "$page" || continue
-    read_page "$page" "$schema"
+  for installation in extension sql-only; do
+    [ "$installation" = extension ] || is_also_for_sql_only "$page" || continue
+    read_page "$page" "$installation"
     check_results "$page"
   done
 done
@@ -171,12 +155,11 @@ notices() { # PATTERN LINE...: the lines of a page
 }
 mistake() { if notices "${@:2}" >/dev/null; then ok "$1 is seen"; else not_ok "$1 is seen" && cat "$work/noticed"; fi; } # NAME PATTERN LINE...
 start_afresh
-earlier_commands install-server
-set_up_roles
-install up idempotency
+create_database
+earlier_commands setup-extension
 mistake 'a statement that needs a role which the page does not name' 42501 '```sql' 'CREATE ROLE other;' '```'
 mistake 'a function without its schema' 42883 '`SELECT idempotency_version()`'
-mistake 'a wrong statement in a sentence' 22023 "As a superuser, \`$for_packages\` and \`SELECT idempotency_configure('key_ttl', 'soon')\`"
+mistake 'a wrong statement in a sentence' 22023 "As a superuser, \`$search_path\` and \`SELECT idempotency_configure('key_ttl', 'soon')\`"
 mistake 'a missing table in an indented block' 42P01 '  ```sql' '  TABLE refunds;' '  ```'
 mistake 'a wrong result' '^> 1' '```sql' 'SELECT 1; -- returns 2' '```'
 mistake 'a wrong output' '^> one' '```sh' 'echo one' '```' '' '```text' 'two' '```'

@@ -26,7 +26,7 @@ class Service:
         with open(self.log, "a") as log:
             self._process = subprocess.Popen(
                 ["/usr/bin/python3", FLASK_SHOP / "shop.py"],
-                env={**shop.environment("app"), "LAST_RULE": last_rule},
+                env={**shop.environment("shop_app"), "LAST_RULE": last_rule},
                 stdout=subprocess.PIPE,
                 stderr=log,
                 text=True,

@@ -23,7 +23,7 @@ TABLES = f"""
 CREATE TABLE public.users AS SELECT generate_series(0, {CASES}) AS id;
 CREATE TABLE public.payments (id bigint GENERATED ALWAYS AS IDENTITY, sent_key text);
 CREATE TABLE public.ledger (entry text);
-GRANT SELECT, INSERT ON users, payments, ledger TO app;
+GRANT SELECT, INSERT ON users, payments, ledger TO shop_app;
 """
 
 
@@ -49,18 +49,18 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
         shop = Shop(server, tmp_path)
         shop.create_database()
         shop.create_roles()
-        shop.sql("migrations", script("idempotency"), autocommit=False)
-        shop.psql("migrations", example("production-grants"))
-        shop.psql("migrations", example("production-keep-cases"))
-        shop.psql("migrations", example("row-level-security"))
-        shop.psql("migrations", TABLES + example("incident-column"))
+        shop.sql("shop_owner", script("idempotency"), autocommit=False)
+        shop.create_operators()
+        shop.psql("shop_owner", example("production-keep-cases"))
+        shop.psql("shop_owner", example("setup-search-path") + example("row-level-security"))
+        shop.psql("shop_owner", TABLES + example("incident-column"))
         yield shop
 
 
 @pytest.fixture
 def service(shop: Shop) -> Iterator[Service]:
     """The repaired service, after a bad deployment has left a case for each client."""
-    shop.sql("migrations", "SELECT idempotency_configure('takeover_after', '1 second')")
+    shop.sql("shop_owner", "SELECT idempotency.idempotency_configure('takeover_after', '1 second')")
     for first in range(0, CASES, REQUESTS_PER_KILL):
         fail_and_kill(Service(shop, ""), CLIENTS[first:][:REQUESTS_PER_KILL])
     deadline = time.monotonic() + 120
@@ -90,7 +90,9 @@ def open_cases(shop: Shop) -> int:
 
 
 def test_each_client_has_paid_once(shop: Shop, service: Service) -> None:
-    assert "idempotency_worker" in shop.psql("app", "SELECT FROM idempotency_unknown_outcomes()")
+    assert "idempotency_worker" in shop.psql(
+        "shop_app", "SELECT FROM idempotency.idempotency_unknown_outcomes()"
+    )
     assert shop.psql("on_call", example("incident-prolong")) == str(CASES)
 
     with shop.connect("on_call") as session:
@@ -108,7 +110,7 @@ def test_each_client_has_paid_once(shop: Shop, service: Service) -> None:
     shop.psql("on_call", f'{example("incident-cases")}\n{example("incident-settle")}')
 
     responses = {client.key: client.pay(service) for client in CLIENTS}
-    payments = shop.sql("app", "SELECT sent_key, id FROM payments")
+    payments = shop.sql("shop_app", "SELECT sent_key, id FROM payments")
     assert len(payments) == CASES
     assert {key: (reply.status, reply.body) for key, reply in responses.items()} == {
         key: (201, {"payment": payment}) for key, payment in payments

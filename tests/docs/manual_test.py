@@ -15,10 +15,10 @@ def page(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def test_a_link_to_the_search_path_stands_for_its_statement(tmp_path: Path) -> None:
     page = tmp_path / "page.md"
-    page.write_text("Set the [search path](../docs/production.md#search-path).\n")
+    page.write_text("Set the [search path](../docs/setup.md#search-path).\n")
     manual.split(page, tmp_path / "parts")
     written = [file.read_text() for file in (tmp_path / "parts").glob("*.sentence")]
-    assert written == ["SET search_path = idempotency, public;\n"]
+    assert written == ["SET search_path = idempotency;\n"]
 
 
 def test_each_label_names_one_example() -> None:

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from flask_service import FLASK_SHOP, Service
 from pg_idempotency.installation import script
-from psycopg.errors import InsufficientPrivilege, UndefinedFunction
+from psycopg.errors import InsufficientPrivilege
 from stock_server import ROOT, SUPERUSER, Server, Shop, stock_server
 
 PARTS: list[manual.Part] = manual.parts("docs/production.md")
@@ -44,7 +44,9 @@ def bare_shop(server: Server, tmp_path: Path) -> Shop:
     shop = Shop(server, tmp_path)
     shop.create_administrator()
     shop.create_database("admin")
-    shop.sql("migrations", "CREATE TABLE public.ledger (entry text); GRANT ALL ON ledger TO app")
+    shop.sql(
+        "shop_owner", "CREATE TABLE public.ledger (entry text); GRANT ALL ON ledger TO shop_app"
+    )
     return shop
 
 
@@ -56,9 +58,9 @@ def shop_with_roles(bare_shop: Shop) -> Shop:
 
 @pytest.fixture
 def shop(shop_with_roles: Shop) -> Shop:
-    """It has followed the sections Roles and Migrations."""
+    """It has the SQL-only installation, and the operators' roles."""
     install(shop_with_roles)
-    shop_with_roles.psql("migrations", code("production-grants"))
+    shop_with_roles.create_operators("admin")
     return shop_with_roles
 
 
@@ -77,18 +79,20 @@ def start(bare_shop: Shop) -> Iterator[Start]:
 
 def install(shop: Shop) -> None:
     """Runs the SQL that the packages send, which is quicker than any of their commands."""
-    shop.sql("migrations", script("idempotency"), autocommit=False)
+    shop.sql("shop_owner", script("idempotency"), autocommit=False)
 
 
 def is_usable(shop: Shop) -> bool:
     """Whether the service can use the installation, which is the SQL-only one."""
-    [(version, may_insert)] = shop.sql("app", code("packages-privileges"))
-    extensions = shop.sql("app", "SELECT extname FROM pg_extension")
+    query = """SELECT idempotency.idempotency_version(),
+        has_table_privilege('idempotency.idempotency_keys', 'INSERT')"""
+    [(version, may_insert)] = shop.sql("shop_app", query)
+    extensions = shop.sql("shop_app", "SELECT extname FROM pg_extension")
     return bool(version and may_insert) and extensions == [("plpgsql",)]
 
 
 def ledger(shop: Shop) -> list[str]:
-    return [entry for (entry,) in shop.sql("app", "SELECT entry FROM ledger")]
+    return [entry for (entry,) in shop.sql("shop_app", "SELECT entry FROM ledger")]
 
 
 def outcome(shop: Shop) -> str:
@@ -148,18 +152,19 @@ def test_page_defines_each_event_of_the_packages() -> None:
 def test_roles_that_come_too_late_need_another_installation(bare_shop: Shop) -> None:
     install(bare_shop)
     bare_shop.create_roles("admin")
-    with pytest.raises(UndefinedFunction):  # the search path skips a schema without USAGE
-        is_usable(bare_shop)
+    with pytest.raises(InsufficientPrivilege):
+        keys(bare_shop)
     install(bare_shop)
     assert is_usable(bare_shop)
 
 
 def test_missing_grant_alerts_and_names_its_remedy(shop: Shop, start: Start) -> None:
-    shop.sql("admin", "REVOKE idempotency_app FROM app")
+    shop.sql("admin", "REVOKE idempotency_app FROM shop_app")
     service = start()
     assert service.post("/refunds", KEY).status == 500
-    assert code("packages-grant") in service.log.read_text()
-    shop.sql("admin", code("packages-grant"))
+    grant = "GRANT idempotency_app TO shop_app"
+    assert grant in service.log.read_text()
+    shop.sql("admin", grant)
     assert service.post("/refunds", KEY).status == 201
     assert service.next_line().startswith("failed 500 ")
 
@@ -168,11 +173,11 @@ def test_missing_grant_alerts_and_names_its_remedy(shop: Shop, start: Start) -> 
 def test_staff_can_neither_read_responses_nor_change_keys(shop: Shop, role: str) -> None:
     ids = f"'{KEY}', '{KEY}'"
     for statement in (
-        "SELECT response_body FROM idempotency_keys",
-        "DELETE FROM idempotency_keys",
-        f"SELECT idempotency_find_request({ids})",
-        f"SELECT idempotency_release({ids})",
-        f"SELECT idempotency_resolve({ids}, 201)",
+        "SELECT response_body FROM idempotency.idempotency_keys",
+        "DELETE FROM idempotency.idempotency_keys",
+        f"SELECT idempotency.idempotency_find_request({ids})",
+        f"SELECT idempotency.idempotency_release({ids})",
+        f"SELECT idempotency.idempotency_resolve({ids}, 201)",
         code("production-open-cases") if role == "support" else code("production-lookup"),
     ):
         with pytest.raises(InsufficientPrivilege):
@@ -180,7 +185,9 @@ def test_staff_can_neither_read_responses_nor_change_keys(shop: Shop, role: str)
 
 
 def test_grants_survive_an_update(shop: Shop) -> None:
-    shop.sql("migrations", "COMMENT ON FUNCTION idempotency_version IS 'of another build'")
+    shop.sql(
+        "shop_owner", "COMMENT ON FUNCTION idempotency.idempotency_version IS 'of another build'"
+    )
     install(shop)
     assert (outcome(shop), open_cases(shop)) == ("not_found", 0)
 
@@ -192,14 +199,14 @@ def test_node_installs(shop_with_roles: Shop) -> None:
     shop = shop_with_roles
     shop.write("package.json", "{}")
     options = "--prefer-offline --no-audit --install-links"
-    shop.shell("migrations", f"npm install {options} pg {ROOT}/client/node")
-    shop.shell("migrations", code("node-check"))
+    shop.shell("shop_owner", f"npm install {options} pg {ROOT}/client/node")
+    shop.shell("shop_owner", code("node-check"))
     assert is_usable(shop)
 
 
 def test_django_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) -> None:
     shop = shop_with_roles
-    shop.shell("migrations", "/usr/bin/python3 -m django startproject shop .")
+    shop.shell("shop_owner", "/usr/bin/python3 -m django startproject shop .")
     shutil.copytree(ROOT / "tests/docs/django_shop", shop.folder / "shop", dirs_exist_ok=True)
     settings = (
         "DATABASES = {'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': 'shop'}}\n"
@@ -207,17 +214,17 @@ def test_django_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) 
     )
     shop.write("shop/settings.py", settings + manual.example("django-settings"), "a")
     shop.write("shop/tests.py", code("django-test"))
-    shop.shell("migrations", "/usr/bin/python3 manage.py makemigrations shop")
-    shop.shell("migrations", "/usr/bin/python3 " + code("django-check"))
+    shop.shell("shop_owner", "/usr/bin/python3 manage.py makemigrations shop")
+    shop.shell("shop_owner", "/usr/bin/python3 " + code("django-check"))
     assert is_usable(shop)
-    shop.sql(SUPERUSER, "ALTER ROLE migrations CREATEDB")  # for Django's test database
-    assert "Ran 1 test" in shop.shell("migrations", "/usr/bin/python3 manage.py test")
+    shop.sql(SUPERUSER, "ALTER ROLE shop_owner CREATEDB")  # for Django's test database
+    assert "Ran 1 test" in shop.shell("shop_owner", "/usr/bin/python3 manage.py test")
 
 
 def test_rails_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) -> None:
     shop = shop_with_roles
     options = "--minimal --skip-bundle --skip-git --skip-listen"
-    shop.shell("migrations", f"rails new . --api --database postgresql {options}")
+    shop.shell("shop_owner", f"rails new . --api --database postgresql {options}")
     gems = [f"gem '{name}', require: false\n" for name in ("activerecord", "pg", "railties")]
     shop.write("Gemfile", "".join(gems) + f"gem 'pg_idempotency', path: '{ROOT}/client/ruby'\n")
     shop.write(
@@ -225,25 +232,25 @@ def test_rails_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) -
         "development: {adapter: postgresql, database: shop}\n"
         "test: {adapter: postgresql, database: shop_test}\n",
     )
-    shop.shell("migrations", "bundle install --local; " + code("rails-check"))
+    shop.shell("shop_owner", "bundle install --local; " + code("rails-check"))
     assert is_usable(shop)
 
-    shop.sql(SUPERUSER, "ALTER ROLE migrations CREATEDB; DROP TABLE orders")  # Rails makes its own
-    shop.shell("migrations", "bin/rails generate resource order sku quantity:integer")
+    shop.sql(SUPERUSER, "ALTER ROLE shop_owner CREATEDB; DROP TABLE orders")  # Rails makes its own
+    shop.shell("shop_owner", "bin/rails generate resource order sku quantity:integer")
     shop.write("app/controllers/orders_controller.rb", manual.example("ruby-hello"))
     shop.write("test/retry_test.rb", code("rails-test"))
     setting = code("rails-fixtures") + " if Rails::VERSION::MAJOR >= 7"
     shop.write("config/environments/test.rb", f"Rails.application.configure {{ {setting} }}", "a")
     tests = "bin/rails db:create db:migrate; PARALLEL_WORKERS=1 bin/rails test"
-    assert re.search("1 runs, .* 0 failures, 0 errors", shop.shell("migrations", tests))
+    assert re.search("1 runs, .* 0 failures, 0 errors", shop.shell("shop_owner", tests))
 
 
 @pytest.fixture
 def alembic_shop(shop_with_roles: Shop) -> Shop:
     shop = shop_with_roles
     url = "sqlalchemy.url = postgresql+psycopg2://"
-    shop.shell("migrations", "/usr/bin/python3 -m alembic init db")
-    shop.shell("migrations", f"sed -i 's|^sqlalchemy.url.*|{url}|' alembic.ini")
+    shop.shell("shop_owner", "/usr/bin/python3 -m alembic init db")
+    shop.shell("shop_owner", f"sed -i 's|^sqlalchemy.url.*|{url}|' alembic.ini")
     header = "revision, down_revision = 'keys', None\n"
     shop.write("db/versions/keys.py", header + manual.example("alembic-revision"))
     return shop
@@ -251,13 +258,13 @@ def alembic_shop(shop_with_roles: Shop) -> Shop:
 
 def test_alembic_installs(alembic_shop: Shop) -> None:
     command = "/usr/bin/python3 -m " + code("alembic-upgrade")
-    assert "Warning" not in alembic_shop.shell("migrations", command)
+    assert "Warning" not in alembic_shop.shell("shop_owner", command)
     assert is_usable(alembic_shop)
 
 
 def test_alembic_prints_a_script_that_installs(alembic_shop: Shop) -> None:
-    alembic_shop.shell("migrations", "/usr/bin/python3 -m " + code("alembic-sql") + " >review.sql")
-    alembic_shop.shell("migrations", "psql -X -v ON_ERROR_STOP=1 -f review.sql")
+    alembic_shop.shell("shop_owner", "/usr/bin/python3 -m " + code("alembic-sql") + " >review.sql")
+    alembic_shop.shell("shop_owner", "psql -X -v ON_ERROR_STOP=1 -f review.sql")
     assert is_usable(alembic_shop)
 
 
@@ -267,12 +274,14 @@ def test_alembic_prints_a_script_that_installs(alembic_shop: Shop) -> None:
 @pytest.fixture
 def shop_with_expired_key(shop: Shop, start: Start) -> Shop:
     assert start().post("/refunds", KEY).status == 201
-    shop.sql("app", "UPDATE idempotency_keys SET expires_at = now() - interval '1 hour'")
+    shop.sql(
+        "shop_app", "UPDATE idempotency.idempotency_keys SET expires_at = now() - interval '1 hour'"
+    )
     return shop
 
 
 def keys(shop: Shop) -> int:
-    return len(shop.sql("app", "SELECT key FROM idempotency_keys"))
+    return len(shop.sql("shop_app", "SELECT key FROM idempotency.idempotency_keys"))
 
 
 def test_job_with_sqlalchemy_needs_autocommit(shop_with_expired_key: Shop) -> None:
@@ -283,16 +292,18 @@ def test_job_with_sqlalchemy_needs_autocommit(shop_with_expired_key: Shop) -> No
         "    connection.exec_driver_sql({!r})\n"
     )
     shop.write("job.py", job.format("", code("packages-cleanup")))
-    assert "invalid transaction termination" in shop.shell("cleaner", "/usr/bin/python3 job.py", 1)
+    assert "invalid transaction termination" in shop.shell(
+        "shop_cleaner", "/usr/bin/python3 job.py", 1
+    )
     assert keys(shop) == 1
     shop.write("job.py", job.format(code("isolation_level='AUTOCOMMIT'"), code("packages-cleanup")))
-    shop.shell("cleaner", "/usr/bin/python3 job.py")
+    shop.shell("shop_cleaner", "/usr/bin/python3 job.py")
     assert keys(shop) == 0
 
 
 def test_cleanup_in_a_transaction_raises_a_documented_sqlstate(shop: Shop) -> None:
     with pytest.raises(psycopg.Error) as raised:
-        shop.sql("cleaner", code("packages-cleanup"), autocommit=False)
+        shop.sql("shop_cleaner", code("packages-cleanup"), autocommit=False)
     assert re.search(
         f"{raised.value.sqlstate} .*idempotency_cleanup", manual.prose("docs/errors.md")
     )
@@ -333,7 +344,7 @@ def test_ticket_finds_a_request_only_for_its_own_sender(shop: Shop, start: Start
 
 
 def test_retry_of_a_released_case_runs(shop: Shop, failed_service: Service) -> None:
-    shop.sql("app", "DELETE FROM ledger")
+    shop.sql("shop_app", "DELETE FROM ledger")
     assert settle(shop, code("own-commits-release")) == "t"
     assert failed_service.post("/refunds", KEY) == (201, {"refund": 1}, False)
     assert (ledger(shop), open_cases(shop)) == (["refund", "receipt"], 0)
@@ -348,10 +359,13 @@ def test_wrong_response_can_be_corrected(shop: Shop, failed_service: Service) ->
 
 
 def test_case_can_outlive_a_weekend(shop: Shop, start: Start) -> None:
-    shop.sql("migrations", code("production-keep-cases"))
+    shop.sql("shop_owner", code("production-keep-cases"))
     assert start().post("/refunds", KEY, fault="raise").status == 500
-    shop.sql("app", "UPDATE idempotency_keys SET expires_at = expires_at - interval '4 days'")
-    shop.sql("cleaner", code("packages-cleanup"))
+    shop.sql(
+        "shop_app",
+        "UPDATE idempotency.idempotency_keys SET expires_at = expires_at - interval '4 days'",
+    )
+    shop.sql("shop_cleaner", code("packages-cleanup"))
     assert outcome(shop) == "unknown"
 
 
@@ -361,11 +375,11 @@ def test_case_can_outlive_a_weekend(shop: Shop, start: Start) -> None:
 def test_fixture_lets_a_second_run_pass(shop: Shop) -> None:
     shutil.copytree(FLASK_SHOP, shop.folder, dirs_exist_ok=True)
     tests = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 /usr/bin/python3 -m pytest retry_check.py"
-    shop.shell("app", tests)
-    assert "1 failed" in shop.shell("app", tests, status=1)
+    shop.shell("shop_app", tests)
+    assert "1 failed" in shop.shell("shop_app", tests, status=1)
     shop.write("conftest.py", code("production-fixture"))
-    assert "1 passed" in shop.shell("app", tests)
-    shop.sql("app", code("packages-forget-keys"))
+    assert "1 passed" in shop.shell("shop_app", tests)
+    shop.sql("shop_app", code("packages-forget-keys"))
     assert keys(shop) == 0
 
 
@@ -401,7 +415,10 @@ def test_request_of_a_killed_service_is_seen_found_and_settled(shop: Shop, start
     assert (ledger(shop), outcome(shop), open_cases(shop)) == (["refund"], "in_progress", 0)
 
     # The alert comes without a retry, once the request no longer counts as running.
-    shop.sql("app", "UPDATE idempotency_keys SET created_at = created_at - interval '5 minutes'")
+    shop.sql(
+        "shop_app",
+        "UPDATE idempotency.idempotency_keys SET created_at = created_at - interval '5 minutes'",
+    )
     assert open_cases(shop) == 1
     assert outcome(shop) == "unknown"
     service = start()

@@ -1,17 +1,16 @@
 # A reader who pastes a page from top to bottom into a terminal and into psql. examples.sh sources this file after lib.sh.
 #
 # - The server has Debian's defaults. Commands run as the role that their section has named last, or else the page's introduction, in
-#   the words of ROLE in manual.py. If the page names none, they run as app.
+#   the words of ROLE in manual.py. If the page names none, they run as shop_app.
 # - sql blocks run in the database shop, in one session per heading. A text block right below is the exact output. So are the comments
 #   "-- returns ...". Other SQL only has to succeed.
-# - After the page has shown `SET search_path = idempotency, public;` or linked to it, each session begins with it.
-#   Such a page is pasted for both schemas, so SQL that names the schema idempotency runs only there.
+# - After the page has linked to our search path, each session begins with it, except a superuser's in the SQL-only installation.
 # - sh and console blocks run in one shell per page, in a folder like the checkout. Port 8080 is replaced with a free one.
 # - A block of C++ or CMake whose first line is a comment with a file name is saved under that name.
 # - Statements and commands inside of a sentence run too. A word such as pid stands for a value there, so an unknown column is no error.
 # shellcheck shell=bash
 
-for_packages='SET search_path = idempotency, public;'
+search_path=$(tests/support/manual.py example setup-search-path)
 port=$(free_port)
 project=$PWD
 checkout=$work/pg_idempotency
@@ -20,13 +19,13 @@ ln -s "$PWD"/{Makefile,extension,migrations,sql,tests} "$checkout"
 cp -r client/examples "$checkout/client"
 sed -i "s/8080/$port/" "$checkout"/client/examples/{existing.cpp,hello.py}
 
-# Getting started has made the reader's own role a superuser. The other roles need TCP and a password.
+# docs/setup.md has made the reader's own role a superuser. The other roles need TCP and a password.
 log_in() { # WORDS-OF-THE-PAGE
   close_session
   case $1 in
     'a superuser') export PGHOST=$cluster && unset PGUSER ;;
     'the owner of our tables') log_in "$installer" ;;
-    'the owner of the database') log_in migrations ;;
+    'the owner of the database') log_in shop_owner ;;
     *) export PGHOST=localhost PGUSER=$1 ;;
   esac
 }
@@ -40,9 +39,10 @@ close_session() {
 }
 # Prints what psql prints. The last line of the input tells when it has finished.
 type_sql() { # SQL
-  local line
+  local line first=$first_statement
+  [ -n "${PGUSER:-}" ] || [ "$installer" = 'a superuser' ] || first=''
   [ -n "${session_PID:-}" ] || open_session
-  printf '%s\n' "$first_statement" "$1" ';' '\pset format aligned' '\pset tuples_only off' '\echo :end' >&"${session[1]}"
+  printf '%s\n' "$first" "$1" ';' '\pset format aligned' '\pset tuples_only off' '\echo :end' >&"${session[1]}"
   while IFS= read -r line <&"${session[0]}" && [ "$line" != :end ]; do printf '%s\n' "$line"; done
   [ "$line" = :end ]
 }
@@ -63,8 +63,9 @@ statement_works() { # STATEMENT
 wait_for_service() {
   until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 "$service" && sleep 0.05 || return 1; done
 }
-# A page sleeps only until pg_cron's first run, which starts on the minute.
+# A page sleeps only until pg_cron's next run, which the test moves to the next minute.
 wait_for_cron() {
+  sql postgres "SELECT cron.alter_job(jobid, '* * * * *') FROM cron.job" 'DELETE FROM cron.job_run_details' >/dev/null
   becomes t postgres "SELECT bool_or(status IN ('succeeded', 'failed')) FROM cron.job_run_details"
 }
 type_command() { # COMMAND
@@ -94,7 +95,7 @@ type_block() { # FILE PROMPT
       continue
     fi
     if [ -z "$typed" ]; then typed=${line#"$2"}; else typed+=$'\n'$line; fi
-    [[ $typed != *\\ ]] && bash -n <<<"$typed" 2>/dev/null || continue
+    [[ $typed != *\\ ]] && [ -z "$(bash -n <<<"$typed" 2>&1)" ] || continue
     type_command "$typed" </dev/null || { echo "this fails: $typed" >&2 && return 1; }
     typed=''
   done 3<"$1"
@@ -113,9 +114,11 @@ paste_console() { # FILE
 
 paste_sentence() { # NAME CODE
   case $2 in
-    "$for_packages") first_statement=$2 ;;
+    "$search_path") first_statement=$2 ;;
     # These need a cluster with Citus, and PostgREST's own schema.
     *migrations/citus* | *keyed.claim*) ;;
+    # cron_test.py follows the security notice, on an installation in public.
+    *cron.unschedule\(jobid* | 'CALL public.'*) ;;
     'make '[a-z]*) test_that "$1" type_command "$2" ;;
     'migrations/migrate '*dbname=shop*) test_that "$1" type_command "$2" ;;
     'GRANT idempotency_app TO '[a-z]*) test_that "$1" statement_works "$2" ;;
@@ -129,25 +132,20 @@ paste_sentence() { # NAME CODE
 is_another_installation() { grep -qE '^migrations/migrate (portable|extension|.* --schema) ' "$1"; } # FILE
 
 # set_up_test.py types the commands that compile and start hello.cpp.
-is_about_hello_cpp() { grep -qE '^g\+\+ .*/hello\.cpp |^\$ \./hello &' "$1"; } # FILE
+is_about_hello_cpp() { grep -qE '^g\+\+ .*/hello\.cpp | \./hello &' "$1"; } # FILE
 
 file_name_of() { sed -nE '1s,^(//|#) (\w+\.\w+)$,\2,p' "$1"; } # BLOCK
 
-is_for_other_schema() { # FILE
-  [ -n "$first_statement" ] && grep -q 'idempotency\.idempotency_' "$1" && ! grep -q 'CREATE SCHEMA' "$1" &&
-    is t shop "SELECT to_regnamespace('idempotency') IS NULL" >/dev/null
-}
-
 # Prints a line per part. A subshell, so that a page cannot use the variables of another one.
 paste_page() ( # NAME PART...: the files that manual.py split has written
-  local part name code first_statement='' service='' role_of_page=${first_role:-app} is_introduction=yes
+  local part name code first_statement='' service='' role_of_page=${first_role:-shop_app} is_introduction=yes
   cd "$checkout"
   log_in "$role_of_page"
   for part in "${@:2}"; do
     name=${part##*/} name=$((10#${name%%_*}))
     IFS= read -r code <"$part" || true
     name="$1, line $name: $code"
-    if is_another_installation "$part" || is_about_hello_cpp "$part" || is_for_other_schema "$part"; then continue; fi
+    if is_another_installation "$part" || is_about_hello_cpp "$part"; then continue; fi
     case $part in
       *.heading)
         close_session
@@ -158,10 +156,7 @@ paste_page() ( # NAME PART...: the files that manual.py split has written
         [ -z "$is_introduction" ] || role_of_page=$code
         ;;
       *.sentence) paste_sentence "$name" "$code" ;;
-      *.sql)
-        ! grep -qF "$for_packages" "$part" || first_statement=$for_packages
-        test_that "$name" paste_sql "$part"
-        ;;
+      *.sql) test_that "$name" paste_sql "$part" ;;
       *.cpp | *.cmake) [ -z "$(file_name_of "$part")" ] || sed "s/8080/$port/" "$part" >"$(file_name_of "$part")" ;;
       *.sh) test_that "$name" paste_sh "$part" ;;
       # Other suites type the commands of these tools.

@@ -562,8 +562,8 @@ def main():
         shop = Shop(server, folder)
         shop.create_database()
         shop.create_roles()
-        shop.psql("migrations", "DROP TABLE orders")  # the page has its own
-        os.environ.update(shop.environment(SUPERUSER if sys.argv[1:] else "migrations"), PGDATABASE="shop")
+        shop.psql("shop_owner", "DROP TABLE orders")  # the page has its own
+        os.environ.update(shop.environment(SUPERUSER if sys.argv[1:] else "shop_owner"), PGDATABASE="shop")
         package = subprocess.run(["npm", "pack", "--silent", "--pack-destination", name, "./client/node"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
         modules = subprocess.check_output(["tests/support/node_modules.sh", os.environ.get("BUILD", "build")], text=True).strip()
         os.symlink(modules, f"{name}/node_modules")

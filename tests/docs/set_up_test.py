@@ -1,8 +1,9 @@
-"""Follows docs/production.md after each way to install, with the Stage service of the manual."""
+"""Follows docs/setup.md and docs/production.md in each installation, with the manual's service."""
 
 from __future__ import annotations
 
 import os
+import re
 import socket
 import subprocess
 import time
@@ -12,16 +13,14 @@ from typing import NamedTuple
 
 import pytest
 from manual import example, rows
+from psycopg.errors import InsufficientPrivilege
 from stock_server import BUILD, ROOT, SUPERUSER, Server, Shop, free_port, stock_server
 
 
 class Installation(NamedTuple):
     owner: str
     command: str
-
-
-def pasted(text: str) -> str:
-    return f"psql -v ON_ERROR_STOP=1 shop <<'SQL'\n{text}\nSQL"
+    schema: str = "idempotency"
 
 
 def in_own_schema(row: str) -> str:
@@ -32,16 +31,18 @@ def in_own_schema(row: str) -> str:
 
 
 INSTALLATIONS = {
-    "extension": Installation(SUPERUSER, pasted(example("set-up"))),
-    "extension-schema": Installation(SUPERUSER, pasted(in_own_schema("SQL"))),
+    "extension": Installation(SUPERUSER, example("setup-extension")),
+    "sql-only": Installation("shop_owner", example("setup-sql-only")),
+    "extension-public": Installation(SUPERUSER, example("cpp-check"), "public"),
+    "sql-only-public": Installation(
+        "shop_owner", "migrations/migrate portable dbname=shop", "public"
+    ),
     "migrate-schema": Installation(SUPERUSER, in_own_schema("migrate")),
-    "sql-only": Installation("migrations", example("install-sql-only")),
-    "sql-only-schema": Installation("migrations", in_own_schema("A managed server")),
-    "script": Installation("migrations", in_own_schema("A file for psql")),
-    "template": Installation("migrations", in_own_schema("Plain SQL for your migration tool")),
+    "script": Installation("shop_owner", in_own_schema("A file for psql")),
+    "template": Installation("shop_owner", in_own_schema("Plain SQL for your migration tool")),
 }
-each_kind = pytest.mark.parametrize("way", ["extension", "sql-only-schema"])
-DOCTOR = example("doctor-command").strip("$ \n") + " --skip cleanup_job"
+each_kind = pytest.mark.parametrize("way", ["extension", "sql-only"])
+DOCTOR = example("production-doctor").strip() + " --skip cleanup_job"
 HARDEN = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC"
 
 
@@ -53,8 +54,8 @@ class Hello(NamedTuple):
 
     def order(self, shop: Shop) -> str:
         """Starts the service, and sends the order of the manual. Returns "replay" or the status."""
-        start = "exec env " + example("production-service").removesuffix("&")
-        lines = example("stage-requests").replace("8080", self.port).splitlines()[1:]
+        first, *lines = example("stage-requests").replace("8080", self.port).splitlines()
+        start = "exec env " + first.strip("$&")
         request = "\n".join(line[2:] for line in lines if line.startswith("$ "))
         variables = shop.environment(SUPERUSER)
         with subprocess.Popen(start, shell=True, cwd=self.folder, env=variables) as service:
@@ -96,80 +97,140 @@ def shop(server: Server, tmp_path: Path) -> Shop:
 
 
 def set_up(shop: Shop, way: str) -> str:
-    """Follows the sections Roles and Migrations. Returns the owner of our tables."""
-    owner, command = INSTALLATIONS[way]
+    """Returns the owner of our tables."""
+    owner, command, shop.schema = INSTALLATIONS[way]
     shop.create_database()
-    shop.create_roles()
+    if owner != SUPERUSER:
+        shop.create_roles()
     shop.shell(owner, command)
-    shop.psql(owner, example("production-grants"))
-    add_user = example("stage-install").splitlines()[-1].split('"')[1]
-    shop.psql(owner, add_user)
+    if way in ("extension-public", "migrate-schema"):
+        grants = re.findall(r"(?m)^(?:GRANT|REVOKE).*", example("setup-extension"))
+        shop.psql(SUPERUSER, "".join(grants))
+    if way == "extension-public":
+        shop.psql(SUPERUSER, example("notice-schema"))
+    shop.create_operators()
+    shop.psql(owner, example("stage-user"))
     return owner
 
 
 def restore(shop: Shop) -> None:
-    shop.shell(SUPERUSER, example("start-drop"))
+    shop.shell(SUPERUSER, "dropdb --force shop")
     shop.shell(SUPERUSER, example("production-restore"))
 
 
 def dump_with_backup_role(shop: Shop) -> None:
     shop.psql(SUPERUSER, example("production-backup-role"))
     shop.save_password("backup")
-    shop.shell(SUPERUSER, example("production-dump").replace("migrations", "backup"))
+    shop.shell(SUPERUSER, example("production-dump").replace("shop_owner", "backup"))
 
 
 def assert_that_each_role_can_work(shop: Shop, hello: Hello) -> None:
     """The database has the order of the manual. Its key is gone afterwards."""
     assert hello.order(shop) == "replay"
-    assert shop.psql("app", "SELECT count(*) FROM orders") == "1"
-    assert shop.psql("app", example("packages-privileges")).endswith("|t")
+    assert shop.psql("shop_app", "SELECT count(*) FROM orders") == "1"
     assert shop.psql("monitor", example("production-open-cases")) == "0||"
     assert shop.psql("support", example("production-lookup")).startswith("not_found|")
     for label in ("own-commits-resolve", "own-commits-release"):
         assert shop.psql("on_call", example("settle-choose") + example(label)) == "f"
 
-    shop.psql("app", "UPDATE idempotency_keys SET expires_at = now() - interval '1 hour'")
+    shop.psql(
+        "shop_app", "UPDATE idempotency.idempotency_keys SET expires_at = now() - interval '1 hour'"
+    )
     shop.shell(SUPERUSER, example("production-crontab").split(maxsplit=5)[5])
-    assert shop.psql("app", "SELECT count(*) FROM idempotency_keys") == "0"
+    assert shop.psql("shop_app", "SELECT count(*) FROM idempotency.idempotency_keys") == "0"
     assert shop.shell(SUPERUSER, DOCTOR).startswith("ok:")
 
 
 def test_server_has_the_defaults_of_debian(shop: Shop) -> None:
     shop.create_database()
-    assert shop.psql("app", "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "t"
+    assert shop.psql("shop_app", "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "t"
     assert shop.psql(SUPERUSER, "SHOW shared_preload_libraries") == ""
-    assert "Peer authentication" in shop.shell(SUPERUSER, "psql shop app", status=2)
-    assert "password authentication" in shop.shell("app", "PGPASSWORD=wrong psql", status=2)
+    assert "Peer authentication" in shop.shell(SUPERUSER, "psql shop shop_app", status=2)
+    assert "password authentication" in shop.shell("shop_app", "PGPASSWORD=wrong psql", status=2)
 
 
-def test_guide_continues_the_tutorial_for_cpp(shop: Shop, hello: Hello) -> None:
-    _build, rest = example("stage-install").split("\n", 1)
-    shop.shell(SUPERUSER, rest)
-    shop.create_owner()
-    shop.create_roles()
-    shop.psql(SUPERUSER, example("production-grants") + example("production-schema-owner"))
-    assert "must be owner" in shop.psql("migrations", "ALTER SCHEMA public RENAME TO a", status=3)
-    shop.psql("migrations", "CREATE TABLE refunds ()")
-    assert hello.order(shop) == "201"
+def test_readme_shows_the_lines_of_the_set_up() -> None:
+    assert example("readme-extension") == example("setup-extension")
+
+
+def test_user_of_the_readme_can_be_looked_up_and_erased(shop: Shop) -> None:
+    set_up(shop, "extension")
+    shop.shell(SUPERUSER, example("readme-user"))
+    shop.psql("shop_app", example("readme-sql"))
+    lookup = "SELECT outcome FROM idempotency.idempotency_lookup('42', 'order-7')"
+    assert shop.psql("support", lookup) == "completed"
+    assert shop.psql(SUPERUSER, "SELECT erased FROM idempotency.idempotency_erase('42')") == "1"
+
+
+@each_kind
+def test_service_of_another_database_is_kept_out(shop: Shop, way: str) -> None:
+    set_up(shop, way)
+    steps = example("setup-database") + example("setup-examples") + example("setup-extension")
+    shop.shell(SUPERUSER, steps.replace("shop", "blog"))
     shop.shell(SUPERUSER, example("production-dump"))
     restore(shop)
+    keys = "TABLE idempotency.idempotency_keys"
+    assert shop.psql("blog_app", keys, "blog") == ""
+    assert "CONNECT privilege" in shop.psql("blog_app", keys, status=2)
+    assert shop.shell(SUPERUSER, DOCTOR).startswith("ok:")
+
+
+def test_set_up_refuses_a_schema_that_the_owner_has_made(shop: Shop) -> None:
+    shop.create_database()
+    shop.psql("shop_owner", "CREATE SCHEMA idempotency")
+    assert "already exists" in shop.shell(SUPERUSER, example("setup-extension"), status=3)
+    assert shop.psql(SUPERUSER, "SELECT extname FROM pg_extension") == "plpgsql"
+
+
+def test_owner_of_the_database_cannot_change_the_extension(shop: Shop) -> None:
+    set_up(shop, "extension")
+    for statement in (
+        "ALTER SCHEMA idempotency RENAME TO other",
+        "DROP EXTENSION pg_idempotency CASCADE",
+        "DROP PROCEDURE idempotency.idempotency_cleanup",
+        "CREATE FUNCTION idempotency.idempotency_key(text) RETURNS uuid RETURN NULL::uuid",
+        "ALTER TABLE idempotency.idempotency_keys ADD CHECK (true)",
+        "CREATE TABLE child (id uuid REFERENCES idempotency.principals)",
+        """CREATE TRIGGER own BEFORE UPDATE ON idempotency.idempotency_keys
+        FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()""",
+    ):
+        with pytest.raises(InsufficientPrivilege):
+            shop.sql("shop_owner", statement)
+
+
+@each_kind
+def test_no_superuser_runs_code_of_the_owner(shop: Shop, hello: Hello, way: str) -> None:
+    owner = set_up(shop, way)
+    shop.psql("shop_owner", (ROOT / "tests/docs/owner_traps.sql").read_text())
+    log = Path(shop.server.folder, "log")
+    shop.psql(SUPERUSER, "SELECT format('%s', 'the traps work')")
+    sprung = log.read_text().count("WARNING:  trap")
+    assert sprung > 0
+
+    assert hello.order(shop) == "201"
+    shop.shell(owner, example("cpp-check"))
+    shop.psql(owner, example("production-keep-cases"))
+    shop.psql(owner, example("setup-search-path") + example("erase-a-person"))
+    shop.psql(owner, example("packages-stored-secrets") + example("packages-forget-secrets"))
+    shop.psql(SUPERUSER, example("monitoring-role"))
     assert_that_each_role_can_work(shop, hello)
+    assert log.read_text().count("WARNING:  trap") == sprung
 
 
 @pytest.mark.parametrize("way", INSTALLATIONS)
 def test_guide_works_from_installation_to_removal(shop: Shop, hello: Hello, way: str) -> None:
     owner = set_up(shop, way)
-    shop.psql(owner, "SELECT idempotency_configure('key_format', 'uuid')")
+    shop.psql(owner, "SELECT idempotency.idempotency_configure('key_format', 'uuid')")
     assert hello.order(shop) == "201"
     shop.shell(SUPERUSER, example("production-dump"))
     restore(shop)
     shop.shell(owner, example("cpp-check"))
-    assert shop.psql("app", "SELECT idempotency_setting('key_format')") == "uuid"
+    assert shop.psql("shop_app", "SELECT idempotency.idempotency_setting('key_format')") == "uuid"
     assert_that_each_role_can_work(shop, hello)
 
     shop.psql(owner, example("packages-reset-setting"))
-    assert shop.psql("app", "SELECT idempotency_setting('key_format')") == "uuidv7"
-    if shop.psql(owner, "SELECT current_schema") == "idempotency":
+    assert shop.psql("shop_app", "SELECT idempotency.idempotency_setting('key_format')") == "uuidv7"
+    if shop.schema == "idempotency":
         shop.psql(owner, example("packages-drop-schema"))
     else:
         for _ in range(3):
@@ -178,7 +239,7 @@ def test_guide_works_from_installation_to_removal(shop: Shop, hello: Hello, way:
     left = """
         SELECT tablename FROM pg_tables WHERE schemaname IN ('public', 'idempotency')
         UNION ALL SELECT proname FROM pg_proc WHERE proname ~ 'idempotency'"""
-    assert shop.psql("app", left) == "orders"
+    assert shop.psql("shop_app", left) == "orders"
 
 
 def test_guide_works_after_a_switch_to_the_extension(shop: Shop, hello: Hello) -> None:
@@ -193,8 +254,6 @@ def test_guide_works_after_a_switch_to_the_extension(shop: Shop, hello: Hello) -
 def test_role_for_the_doctor_sees_everything(shop: Shop, way: str) -> None:
     set_up(shop, way)
     shop.psql(SUPERUSER, example("monitoring-role"))
-    if way.endswith("schema"):
-        shop.psql(SUPERUSER, example("monitoring-schema"))
     shop.save_password("doctor")
     assert shop.shell("doctor", DOCTOR + " --skip multixacts").startswith("ok:")
 
@@ -202,16 +261,9 @@ def test_role_for_the_doctor_sees_everything(shop: Shop, way: str) -> None:
 # Backups.
 
 
-def test_set_up_alone_keeps_the_dump_of_the_owner_working(shop: Shop) -> None:
-    shop.create_database()
-    shop.psql(SUPERUSER, example("set-up"))
-    shop.shell(SUPERUSER, example("production-dump"))
-    assert "TABLE DATA public idempotency_keys" in shop.shell(SUPERUSER, "pg_restore -l shop.dump")
-
-
 def test_installation_that_breaks_the_dump_prints_the_grant(shop: Shop) -> None:
     shop.create_database()
-    said = shop.shell(*INSTALLATIONS["migrate-schema"])
+    said = shop.shell(SUPERUSER, in_own_schema("migrate"))
     assert "permission denied" in shop.shell(SUPERUSER, example("production-dump"), status=1)
     shop.psql(SUPERUSER, said.split("run: ")[1].splitlines()[0])
     shop.shell(SUPERUSER, example("production-dump"))
@@ -221,7 +273,8 @@ def test_installation_that_breaks_the_dump_prints_the_grant(shop: Shop) -> None:
 def test_forced_row_level_security_needs_a_backup_role(shop: Shop, hello: Hello, way: str) -> None:
     owner = set_up(shop, way)
     assert hello.order(shop) == "201"
-    shop.psql(owner, example("row-level-security") + example("force-row-level-security"))
+    policies = example("row-level-security") + example("force-row-level-security")
+    shop.psql(owner, example("setup-search-path") + policies)
     assert "row-level security" in shop.shell(SUPERUSER, example("production-dump"), status=1)
     dump_with_backup_role(shop)
     restore(shop)
@@ -243,13 +296,15 @@ def test_pg_cron_in_the_database_needs_a_backup_role(tmp_path: Path, hello: Hell
         shop = Shop(server, tmp_path)
         set_up(shop, "extension")
         assert hello.order(shop) == "201"
-        shop.shell(SUPERUSER, example("cron-database") + "\n" + example("cron-load"))
-        shop.psql(SUPERUSER, example("cron-in-shop"))
+        shop.shell(SUPERUSER, "sudo pg_conftool set cron.database_name shop")
+        shop.shell(SUPERUSER, example("setup-cron-load"))
+        shop.psql(SUPERUSER, "CREATE EXTENSION pg_cron; " + example("cron-grant"))
+        shop.psql("shop_cleaner", example("cron-in-shop"))
         assert "cron" in shop.shell(SUPERUSER, example("production-dump"), status=1)
         dump_with_backup_role(shop)
         restore(shop)
         assert hello.order(shop) == "replay"
-        assert shop.psql("cleaner", "SELECT jobname FROM cron.job") == "idempotency_cleanup"
+        assert shop.psql("shop_cleaner", "SELECT jobname FROM cron.job") == "idempotency_cleanup"
 
 
 # Hardened databases.
@@ -265,15 +320,15 @@ def routines_of(shop: Shop, role: str) -> str:
 def test_installing_again_repairs_a_restore_with_hardened_defaults(
     shop: Shop, hello: Hello
 ) -> None:
-    set_up(shop, "sql-only-schema")
+    set_up(shop, "sql-only")
     assert hello.order(shop) == "201"
     shop.shell(SUPERUSER, example("production-dump"))
-    shop.shell(SUPERUSER, "dropdb shop; createdb shop --owner migrations")
-    shop.psql("migrations", HARDEN)
-    shop.shell("migrations", "pg_restore --dbname shop shop.dump")
+    shop.shell(SUPERUSER, "dropdb shop; createdb shop --owner shop_owner")
+    shop.psql("shop_owner", HARDEN)
+    shop.shell("shop_owner", "pg_restore --dbname shop shop.dump")
     assert hello.order(shop) == "500"
     assert "idempotency_app lacks EXECUTE" in shop.shell(SUPERUSER, DOCTOR, status=2)
-    shop.shell("migrations", example("cpp-check"))
+    shop.shell("shop_owner", example("cpp-check"))
     assert_that_each_role_can_work(shop, hello)
 
 
@@ -283,18 +338,20 @@ def test_repair_gives_each_role_what_it_had_and_no_more(
     shop: Shop, hello: Hello, way: str, remedy: str
 ) -> None:
     owner = set_up(shop, way)
-    before = [routines_of(shop, role) for role in ("app", "cleaner")]
-    schema = shop.psql(owner, "SELECT current_schema")
-    shop.psql(owner, "CREATE FUNCTION idempotency_of_the_application() RETURNS integer RETURN 1")
+    before = [routines_of(shop, role) for role in ("shop_app", "shop_cleaner")]
+    shop.psql(
+        owner,
+        "CREATE FUNCTION idempotency.idempotency_of_the_application() RETURNS integer RETURN 1",
+    )
     roles = "PUBLIC, idempotency_app, idempotency_worker"
-    shop.psql(owner, f"REVOKE ALL ON ALL ROUTINES IN SCHEMA {schema} FROM {roles}")
+    shop.psql(owner, f"REVOKE ALL ON ALL ROUTINES IN SCHEMA idempotency FROM {roles}")
     of_support = routines_of(shop, "support")
     if remedy == "installation":
         shop.shell(owner, example("cpp-check"))
     else:
         report = shop.shell(SUPERUSER, DOCTOR, status=2).splitlines()
         shop.psql(owner, "\n".join(line for line in report if line.startswith(" ")))
-    assert [routines_of(shop, role) for role in ("app", "cleaner")] == before
+    assert [routines_of(shop, role) for role in ("shop_app", "shop_cleaner")] == before
     assert routines_of(shop, "support") == of_support
     assert hello.order(shop) == "201"
     assert_that_each_role_can_work(shop, hello)
@@ -302,15 +359,18 @@ def test_repair_gives_each_role_what_it_had_and_no_more(
 
 def test_service_that_installs_at_its_start_survives_a_revoked_function(shop: Shop) -> None:
     set_up(shop, "extension")
-    shop.psql(SUPERUSER, "REVOKE ALL ON FUNCTION idempotency_erase FROM PUBLIC")
-    assert "WARNING:  you may not grant" in shop.psql("app", "SELECT idempotency_install()")
+    shop.psql(SUPERUSER, "REVOKE ALL ON FUNCTION idempotency.idempotency_erase FROM PUBLIC")
+    assert "WARNING:  you may not grant" in shop.psql(
+        "shop_app", "SELECT idempotency.idempotency_install()"
+    )
 
 
 @pytest.mark.parametrize(
     "fault",
     [
-        "REVOKE CONNECT ON DATABASE shop FROM PUBLIC",
-        "REVOKE idempotency_app FROM app; ALTER ROLE app NOINHERIT; GRANT idempotency_app TO app",
+        "REVOKE CONNECT ON DATABASE shop FROM shop_app",
+        "REVOKE idempotency_app FROM shop_app; ALTER ROLE shop_app NOINHERIT;"
+        "GRANT idempotency_app TO shop_app",
     ],
     ids=["connect", "inherit"],
 )

@@ -38,7 +38,7 @@ LISTENING = r"(?:http://127\.0\.0\.1:|started on port )([1-9]\d*)\s"
 # While the table outage has a row, storing a response fails as it does during a restart.
 OUTAGE = """
 CREATE TABLE outage ();
-GRANT SELECT ON outage TO app;
+GRANT SELECT ON outage TO shop_app;
 CREATE FUNCTION fail_during_outage() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
   IF EXISTS (SELECT FROM public.outage) THEN
@@ -46,7 +46,7 @@ BEGIN
   END IF;
   RETURN NEW;
 END $$;
-CREATE TRIGGER fail_during_outage BEFORE UPDATE ON idempotency_keys
+CREATE TRIGGER fail_during_outage BEFORE UPDATE ON idempotency.idempotency_keys
 FOR EACH ROW WHEN (abs(NEW.response_status) = 201) EXECUTE FUNCTION fail_during_outage();
 """
 DJANGO_ON_ASGI = """
@@ -145,7 +145,7 @@ def servlet_container(name: str, folder: Path) -> Command:
     built = built_java(folder)
     passwords = folder / "pgpass"  # the JDBC driver does not read PGPASSWORD
     passwords.touch(0o600)
-    passwords.write_text("127.0.0.1:*:shop:app:change-me\n")
+    passwords.write_text("127.0.0.1:*:shop:shop_app:change-me\n")
     return [
         *("env", f"PGPASSFILE={passwords}", *JAVA, "-DstopAtShutdown=true"),
         *("-cp", f"{built}:{built}/*", "ProtocolService", name, str(folder)),
@@ -239,15 +239,15 @@ class Service:
 
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Follows the production guide, and points libpq's variables at the database, as app."""
+    """Follows the production guide, and points libpq's variables at the database, as shop_app."""
     with stock_server() as server, pytest.MonkeyPatch.context() as patch:
         reader = Shop(server, tmp_path_factory.mktemp("reader"))
         reader.create_database()
         reader.create_roles()
-        reader.shell("migrations", manual.example("install-sql-only"))
-        reader.psql("migrations", OUTAGE)
+        reader.shell("shop_owner", manual.example("setup-sql-only"))
+        reader.psql("shop_owner", OUTAGE)
         variables = {"PGHOST": "127.0.0.1", "PGPORT": server.port, "PGDATABASE": "shop"}
-        for name, value in (variables | {"PGUSER": "app", "PGPASSWORD": "change-me"}).items():
+        for name, value in (variables | {"PGUSER": "shop_app", "PGPASSWORD": "change-me"}).items():
             patch.setenv(name, value)
         yield
 
@@ -273,7 +273,7 @@ def print_log(service: Service) -> Iterator[None]:
 
 @pytest.fixture
 def database(shop: None) -> Iterator[Database]:
-    with psycopg.connect(user="migrations", autocommit=True) as connection:
+    with psycopg.connect(user="shop_owner", autocommit=True) as connection:
         connection.execute("TRUNCATE orders, outage")
         yield connection
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
+import re
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -16,8 +17,9 @@ import psycopg
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD = ROOT / os.environ.get("BUILD", "build")
-# Getting started gives the reader this role, which logs in through the socket.
+# docs/setup.md gives the reader this role, which logs in through the socket.
 SUPERUSER = pwd.getpwuid(os.getuid()).pw_name
+OUR_SCHEMA = r"(?<=ON SCHEMA )idempotency\b|\bidempotency(?=\.(idempotency_|principals))"
 Rows = list[tuple[Any, ...]]
 
 
@@ -51,7 +53,7 @@ class Shop:
         """Removes what an earlier test has left on the server, and creates the reader's role."""
         self.server = server
         self.folder = folder
-        self._search_path: str = manual.example("production-search-path")
+        self.schema = "idempotency"  # the reader substitutes another name in each command
         for name in ("migrations", "sql"):
             (folder / name).symlink_to(ROOT / name)
         reset = r"""
@@ -63,17 +65,27 @@ class Shop:
         self.shell(SUPERUSER, manual.example("install-server"))
 
     def create_database(self, administrator: str = SUPERUSER) -> None:
-        """Gives the database of a tutorial its owner and the role of its service."""
-        self.shell(administrator, manual.example("start-install"))
-        self.create_owner(administrator)
-
-    def create_owner(self, administrator: str = SUPERUSER) -> None:
-        self.psql(administrator, manual.example("production-database"))
-        self.shell(SUPERUSER, manual.example("production-passwords"))
+        """Creates shop, its owner, the service's role and the table orders."""
+        commands = manual.example("setup-database")
+        if administrator != SUPERUSER:
+            grant = f"psql postgres -c '{manual.example('setup-managed')}'"
+            commands = commands.replace("createdb", f"{grant}; createdb")
+        self.shell(administrator, commands + manual.example("setup-examples"))
 
     def create_roles(self, administrator: str = SUPERUSER) -> None:
-        self.psql(administrator, manual.example("production-roles"))
-        self.psql(administrator, manual.example("packages-grant"))
+        """Prepares the SQL-only installation."""
+        self.shell(administrator, manual.example("setup-roles"))
+
+    def create_operators(self, administrator: str = SUPERUSER) -> None:
+        """Creates the roles of docs/production.md, with shop_cleaner for a crontab."""
+        monitor = manual.example("production-monitor-role")
+        support = monitor.replace("monitor", "support").replace("open_cases", "lookup")
+        cleaner = "".join(re.findall(r"(?m)^(?:CREATE ROLE|GRANT).*", manual.example("setup-cron")))
+        cleaner = cleaner.replace("$password", "change-me")
+        on_call = manual.example("production-on-call-role")
+        self.psql(administrator, monitor + support + cleaner + on_call)
+        for role in ("monitor", "support", "shop_cleaner", "on_call"):
+            self.save_password(role)
 
     def create_administrator(self) -> None:
         """The role admin is what a provider gives to its customer in place of a superuser."""
@@ -82,7 +94,8 @@ class Shop:
         self.save_password("admin")
 
     def save_password(self, role: str) -> None:
-        self.shell(SUPERUSER, manual.example("production-passwords").replace("support", role))
+        self.write(".pgpass", f"localhost:*:*:{role}:change-me\n", "a")
+        (self.folder / ".pgpass").chmod(0o600)
 
     def environment(self, role: str) -> dict[str, str]:
         """For the superuser, it only points libpq's defaults at this server."""
@@ -104,6 +117,7 @@ class Shop:
 
     def shell(self, role: str, command: str, status: int = 0, stdin: str = "") -> str:
         """Returns all output. Fails the test unless the command ends with this status."""
+        command, stdin = (re.sub(OUR_SCHEMA, self.schema, text) for text in (command, stdin))
         ended = subprocess.run(
             ["bash", "-eo", "pipefail", "-c", command.replace("~/.pgpass", '"$PGPASSFILE"')],
             cwd=self.folder,
@@ -119,11 +133,11 @@ class Shop:
     def psql(self, role: str, text: str, database: str = "shop", status: int = 0) -> str:
         """Pastes the text into a new session, and returns its rows and messages."""
         command = f"psql -XAtq -v ON_ERROR_STOP=1 {database}"
-        return self.shell(role, command, status, f"{self._search_path}\n{text}").strip()
+        return self.shell(role, command, status, text).strip()
 
     def connect(self, role: str, autocommit: bool = True) -> psycopg.Connection[tuple[Any, ...]]:
         variables = self.environment(role)
-        session = psycopg.connect(
+        return psycopg.connect(
             host=variables["PGHOST"],
             port=variables["PGPORT"],
             passfile=variables["PGPASSFILE"],
@@ -131,8 +145,6 @@ class Shop:
             user=role,
             autocommit=autocommit,
         )
-        session.execute(self._search_path)
-        return session
 
     def sql(self, role: str, statements: str, autocommit: bool = True) -> Rows:
         """Sends the statements as a program would."""

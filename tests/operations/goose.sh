@@ -8,7 +8,7 @@ install_goose "$work/bin"
 # The server's user may be unable to read the checkout.
 mkdir "$work/pg_idempotency" "$work/db"
 cp -r migrations sql "$work/pg_idempotency"
-owner='host=localhost dbname=shop user=migrations'
+owner='host=localhost dbname=shop user=shop_owner'
 our_files=("$work/bin/goose" -dir "$work/pg_idempotency/migrations" -table idempotency_goose_version postgres)
 
 new_shop() { start_stock_server && "$apps/stock_shop.sh"; }

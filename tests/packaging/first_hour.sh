@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Two newcomers, each with a fresh Debian, type the manual word by word as ordinary users. The first follows only
-# docs/getting-started.md. The second follows README.md, the installation, and the first screens for C++, Node and Python.
-# Prints each command with its time.
+# Two newcomers, each with a fresh Debian, type the manual word by word as ordinary users. The first follows
+# docs/getting-started.md to a restored dump. The second follows README.md, the installation, and the first screens for C++,
+# Node and Python. Prints each command with its time.
 # Called by tests/run.sh, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
 
@@ -35,36 +35,44 @@ commands_of() { # LABEL...
       END { flush() }'
   done
 }
-psql_with() { # LABEL...
+pasted() { typed "$(tests/support/manual.py example "$1")"; } # LABEL
+psql_with() {                                                 # OPTIONS LABEL...
   local label
-  echo 'psql --no-psqlrc --set ON_ERROR_STOP=1 shop <<"SQL"'
-  for label in "$@"; do tests/support/manual.py example "$label"; done
+  echo "psql --no-psqlrc --set ON_ERROR_STOP=1 $1 <<'SQL'"
+  for label in "${@:2}"; do tests/support/manual.py example "$label"; done
   typed SQL
 }
 typed() { printf '%s\0' "$@"; }                                                             # COMMAND...
 save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$'\nFILE'; } # LABEL FILE
 {
-  commands_of start-build install-server start-install start-extension
+  commands_of start-build install-server setup-database setup-examples
+  pasted setup-extension
+  commands_of setup-cron-load
+  pasted setup-cron
+  commands_of start-folder
   save start-source main.cpp
   save start-cmake CMakeLists.txt
   commands_of start-compile start-requests
   typed replays
-  commands_of start-cron-load
-  psql_with start-cron
-  commands_of start-cron-check
-  typed has_cleaned_up
-  psql_with accept-any-uuid
-  psql_with start-keep-bytes
-  commands_of start-stop start-drop
+  commands_of start-cleanup
+  typed has_cleaned_up replays
+  psql_with shop accept-any-uuid
+  psql_with shop start-keep-bytes
+  commands_of start-stop production-dump
+  typed 'dropdb --force shop'
+  commands_of production-restore start-requests
+  typed replays 'has_orders 2' # the second order came after the cleanup
+  commands_of production-doctor start-stop
 } >"$home/tutorial"
 {
-  commands_of readme-demo readme-install install-server
-  typed 'createdb shop'
-  psql_with readme-sql-setup readme-sql readme-sql-error
-  commands_of start-cron-load
-  psql_with readme-cron
+  commands_of readme-demo readme-install install-server setup-database setup-examples
+  pasted readme-extension
+  commands_of readme-user
+  psql_with '-h localhost -U shop_app shop' readme-sql readme-sql-error
 
-  commands_of start-drop install-from-source stage-install stage-compile stage-requests
+  commands_of install-from-source stage-install
+  psql_with shop stage-user
+  commands_of stage-compile stage-requests
   typed replays 'kill $!; wait'
 
   typed 'dropdb --force shop' 'sudo apt-get install -y nodejs npm' \
@@ -87,7 +95,9 @@ replays() { # the second request gets the first response
   curl "${order[@]}"
   curl "${order[@]}" | grep -i '^Idempotent-Replay: true'
 }
-has_cleaned_up() { [ "$(psql shop -Atc 'SELECT count(*) FROM idempotency_keys')" = 0 ]; }
+has_cleaned_up() { [ "$(psql shop -Atc 'SELECT count(*) FROM idempotency.idempotency_keys')" = 0 ]; }
+has_orders() { [ "$(psql shop -Atc 'SELECT count(*) FROM orders')" = "$1" ]; }
+createuser() { ~/pg_idempotency/tests/support/stock/createuser "$@"; } # types the password
 while IFS= read -r -d '' line <&3; do
   began=$SECONDS
   { eval "$line" && { [[ $line != *' &' ]] || listens; }; } >~/log 2>&1 </dev/null || { echo "not ok $line"; tail -n 30 ~/log; exit 1; }

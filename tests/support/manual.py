@@ -37,7 +37,7 @@ REFUSAL = r"<!--\s+refusal:\s+([a-z0-9-]+)\s+-->"
 BLOCK = rf"(?m)^(?: *{LABEL}\n+)?(?P<indent> *)```(?P<language>\S*)\n(?P<code>(?:.*\n)*?) *```$"
 TABLE = rf"(?m)^{LABEL}\n+(?P<rows>(?:\|.*\n)+)"
 CODE_IN_SENTENCE = rf"`(?P<code>(?:[^`\n]|\n(?!\n))+)`(?:{LABEL})?"
-ROLE = r"\b[Aa]s (a superuser|the owner of the database|the owner of our tables|`app`)"
+ROLE = r"\b[Aa]s (a superuser|the owner of the database|the owner of our tables|`shop_app`)"
 
 
 class Part(NamedTuple):
@@ -104,8 +104,8 @@ def roles(page: str | Path) -> list[Part]:
 
 def search_paths(page: str | Path) -> list[Part]:
     """The statement that a reader finds behind each link to the section Search path."""
-    found = re.finditer(r"production\.md#search-path\)", prose(page))
-    return [Part(_line_of(one), "sentence", example("production-search-path")) for one in found]
+    found = re.finditer(r"setup\.md#search-path\)", prose(page))
+    return [Part(_line_of(one), "sentence", example("setup-search-path")) for one in found]
 
 
 def blocks(page: str | Path, language: str) -> list[str]:

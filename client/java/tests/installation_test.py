@@ -71,9 +71,9 @@ class Project:
         with running(
             self.home / "log",
             *java_arguments(self.resources, self.tool),
-            PGUSER="app",
-            PGPASSWORD="app-secret",
-            MIGRATIONS_PASSWORD="migrations-secret",
+            PGUSER="shop_app",
+            PGPASSWORD="change-me",
+            MIGRATIONS_PASSWORD="change-me",
             LIQUIBASE_ANALYTICS_ENABLED="false",  # or it reports each run to its makers
         ) as (_, port):
             yield port
@@ -84,16 +84,16 @@ def connect(role: str) -> psycopg.Connection[Any]:
 
 
 def value(query: str) -> Any:
-    with connect("app") as connection:
+    with connect("shop_app") as connection:
         return connection.execute(query).fetchall()[0][0]
 
 
 def prepare_orders(tool: str) -> None:
     """This is the application's own table, for which the example has only a Flyway migration."""
-    with connect("migrations") as connection:
+    with connect("shop_owner") as connection:
         if tool != "flyway":
             connection.execute(ORDERS.read_bytes())
-        connection.execute("GRANT ALL ON orders, orders_id_seq TO app")
+        connection.execute("GRANT ALL ON orders, orders_id_seq TO shop_app")
 
 
 def place_order(port: int, key: str) -> int:

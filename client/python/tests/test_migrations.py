@@ -64,7 +64,6 @@ def test_revision_installs_functions_that_serve_a_key(database, start):
 def test_cleanup_of_the_manual_runs(database):
     with engine_of(database).connect() as connection:
         upgrade(connection)
-    sql(manual.example("production-search-path"), database=database)
     assert sql(manual.example("packages-cleanup"), database=database) == []
 
 

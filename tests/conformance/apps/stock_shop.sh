@@ -1,16 +1,13 @@
 #!/usr/bin/env bash
-# Prepares the stock server in STOCK_CLUSTER as the READMEs for Go and Java expect it: the role migrations owns the empty
-# database shop, and an administrator has created the roles of docs/production.md. Called by the tests of those READMEs.
+# Follows docs/setup.md on the stock server in STOCK_CLUSTER, and stops before the SQL-only installation and the example's table.
+# Called by the tests of the READMEs for Go and Java.
 set -euo pipefail
-support=$(dirname "$0")/../../support
+support=$(cd "$(dirname "$0")/../../support" && pwd)
+USER=$(id -un)
+export PATH=$support/stock:$PATH PGHOST=$STOCK_CLUSTER USER
 
-"$support/stock/sudo" -u postgres psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 <<SQL
-CREATE ROLE migrations LOGIN PASSWORD 'migrations-secret';
-CREATE ROLE app LOGIN PASSWORD 'app-secret';
-CREATE DATABASE shop OWNER migrations;
-\connect shop
-$("$support/manual.py" example production-roles)
-$("$support/manual.py" example packages-grant);
-SQL
+for label in install-server setup-database setup-roles; do
+  bash -ec "$("$support/manual.py" example "$label")" >/dev/null
+done
 umask 077
-for role in migrations app; do echo "localhost:$PGPORT:shop:$role:$role-secret"; done >"$PGPASSFILE"
+printf 'localhost:*:shop:%s:change-me\n' shop_owner shop_app >"$PGPASSFILE"

@@ -1,4 +1,4 @@
-"""Runs each test with each consumer in CONSUMERS, as the role app on a stock server.
+"""Runs each test with each consumer in CONSUMERS, as the role shop_app on a stock server.
 
 The extension is in the schema public, and the SQL-only installation is outside of the search path.
 """
@@ -22,8 +22,8 @@ from stock_server import ROOT, SUPERUSER, Shop, stock_server
 
 VARIANTS = os.environ.get("CONSUMERS", "sql,cpp").split(",")
 INSTALLATIONS = {
-    "extension": (SUPERUSER, "migrations/migrate up dbname=shop"),
-    "portable": ("migrations", "migrations/migrate portable dbname=shop --schema idempotency"),
+    "extension": (SUPERUSER, manual.example("setup-extension")),
+    "portable": ("shop_owner", manual.example("setup-sql-only")),
 }
 
 
@@ -51,8 +51,9 @@ def shop(
         shop = Shop(server, tmp_path_factory.mktemp("shop"))
         shop.create_database()
         shop.create_roles()
-        shop.shell(*INSTALLATIONS[request.param])
-        shop.sql(SUPERUSER, manual.example("row-level-security"))
+        owner, command = INSTALLATIONS[request.param]
+        shop.shell(owner, command)
+        shop.sql(owner, manual.example("setup-search-path") + manual.example("row-level-security"))
         yield shop
 
 
@@ -67,7 +68,7 @@ def consumer_of(
         key = variant, number, database
         if key not in running:
             own = {"PYTHONPATH": f"{ROOT}/tests/support", "PGDATABASE": database}
-            running[key] = Consumer(command_of(variant), shop.environment("app") | own)
+            running[key] = Consumer(command_of(variant), shop.environment("shop_app") | own)
         return running[key]
 
     yield find
@@ -79,6 +80,7 @@ def consumer_of(
 def database(shop: Shop, variant: str) -> Iterator[psycopg.Connection[Any]]:
     """A superuser's session. Only the consumer in SQL finds a principal."""
     with shop.connect(SUPERUSER) as session:
+        session.execute("SET search_path = public, idempotency")
         session.execute("SET lock_timeout = '1min'")  # a failed test can leave its transaction open
         session.execute("ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY")
         session.execute("DELETE FROM orders; DELETE FROM principals")

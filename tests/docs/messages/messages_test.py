@@ -211,7 +211,7 @@ def test_principal_is_added_under_strict_settings(first: Consumer, setting: str)
 def test_empty_database_says_how_to_install(
     shop: Shop, consumer_of: Callable[..., Consumer], variant: str
 ) -> None:
-    shop.write(".pgpass", "localhost:*:postgres:app:change-me\n", "a")
+    shop.write(".pgpass", "localhost:*:postgres:shop_app:change-me\n", "a")
     assert "migrations/migrate" in consumer_of(variant, database="postgres").deliver()
 
 

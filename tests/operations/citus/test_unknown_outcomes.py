@@ -61,7 +61,8 @@ def let_pass(session: Session, duration: str) -> None:
 
 
 def example(label: str) -> str:
-    return succeeds(run(ROOT / "tests/support/manual.py", "example", label))
+    text = succeeds(run(ROOT / "tests/support/manual.py", "example", label))
+    return text.replace("idempotency.", "public.")
 
 
 def session_of(database: Database, role: str) -> Session:

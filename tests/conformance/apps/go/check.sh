@@ -13,7 +13,7 @@ go_test() { go -C "$1" test -race -vet=off -count=1 "${@:2}"; } # FOLDER ARGUMEN
 
 # The README's checkout is in the home folder. So the test has its own home, but keeps Go's caches.
 checkout=$work/home/pg_idempotency shop=$work/home/shop
-as_app='host=localhost dbname=shop user=app'
+as_app='host=localhost dbname=shop user=shop_app'
 
 run_example() { # LABEL [SED-SCRIPT]
   local commands name settings=()
@@ -69,7 +69,7 @@ test_installation() {
   stop_service "$server"
 
   test_migration goose-migration
-  test_that 'goose goes down' goose -dir "$shop/db" postgres 'host=localhost dbname=shop user=migrations' down-to 0
+  test_that 'goose goes down' goose -dir "$shop/db" postgres 'host=localhost dbname=shop user=shop_owner' down-to 0
   test_that 'going down keeps the key' gets_order first 1
   test_that 'the migration needs its annotations' ends_with 1 42601 run_example goose-migration /Statement/d
   stop_service "$server"
