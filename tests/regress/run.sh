@@ -15,7 +15,7 @@ run_tests() { # regress/pg_regress|isolation/pg_isolation_regress OPTION|TEST...
 }
 # Everything but what is about the extension's own ways.
 run_shared_tests() { # TEST...
-  local own='^(setup|extension|altered_table|table_owner|partitions|write_after_rollback)$'
+  local own='^(setup|teardown|extension|altered_table|table_owner|partitions|write_after_rollback)$'
   read -ra regress <<<"$(printf '%s\n' "${regress[@]}" | grep -vE "$own" | xargs)"
   read -ra isolation <<<"$(printf '%s\n' "${isolation[@]}" | grep -vE "$own" | xargs)"
   add_helpers

@@ -14,8 +14,8 @@ setup
   CREATE TRIGGER gate BEFORE DELETE ON idempotency_keys FOR EACH ROW WHEN (OLD.action = 'gate') EXECUTE FUNCTION stop_at_gate();
   CREATE PROCEDURE wait_for_the_end_of_cleanups() LANGUAGE plpgsql AS $$
   BEGIN
-    WHILE NOT EXISTS (SELECT FROM pg_stat_activity WHERE query LIKE 'CALL idempotency_cleanup%' AND state = 'idle')
-       OR EXISTS (SELECT FROM pg_stat_activity WHERE query LIKE 'CALL idempotency_cleanup%' AND state = 'active') LOOP
+    WHILE NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'CALL idempotency_cleanup%' AND state = 'idle')
+       OR EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'CALL idempotency_cleanup%' AND state = 'active') LOOP
       PERFORM pg_sleep(0.01), pg_stat_clear_snapshot();
     END LOOP;
   END
@@ -64,7 +64,7 @@ step gate_close       { SELECT FROM pg_advisory_lock(7); }
 step gate_open        { SELECT FROM pg_advisory_unlock(7); CALL wait_for_the_end_of_cleanups(); }
 step cleanup_ended    { CALL wait_for_the_end_of_cleanups(); }
 # pg_cancel_backend only sends a signal, so the step also waits until the cleanup has acted on it.
-step cancel           { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query LIKE 'CALL idempotency_cleanup%' AND state = 'active'; CALL wait_for_the_end_of_cleanups(); }
+step cancel           { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'CALL idempotency_cleanup%' AND state = 'active'; CALL wait_for_the_end_of_cleanups(); }
 
 # A request has taken over an expired key: cleanup deletes the others and does not wait for the request.
 permutation start_1 cleanup(*) cleanup_ended finish_1 keys

@@ -19,8 +19,8 @@ setup
   $$;
   CREATE PROCEDURE wait_for_the_end_of_maintenance() LANGUAGE plpgsql AS $$
   BEGIN
-    WHILE NOT EXISTS (SELECT FROM pg_stat_activity WHERE query LIKE 'CALL idempotency_cleanup%' AND state = 'idle')
-       OR EXISTS (SELECT FROM pg_stat_activity WHERE query LIKE 'CALL idempotency_cleanup%' AND state = 'active') LOOP
+    WHILE NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'CALL idempotency_cleanup%' AND state = 'idle')
+       OR EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND query LIKE 'CALL idempotency_cleanup%' AND state = 'active') LOOP
       PERFORM pg_sleep(0.01), pg_stat_clear_snapshot();
     END LOOP;
   END

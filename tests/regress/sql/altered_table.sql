@@ -22,15 +22,15 @@ SELECT try(format('SELECT works_after(%L)', change)), change FROM (VALUES
   ('CREATE TRIGGER t BEFORE UPDATE ON idempotency_keys FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()')) AS changes (change);
 ROLLBACK;
 -- Privileges for columns are enough.
-CREATE ROLE clerk;
+CREATE ROLE regress_clerk;
 GRANT SELECT (principal_id, key, request_sha256, state, response_status, response_body, resource_id, created_at, expires_at),
   INSERT (principal_id, key, action, request_sha256, created_at, expires_at),
-  UPDATE (state, response_status, response_body, resource_id, expires_at) ON idempotency_keys TO clerk;
-GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO clerk;
-SELECT try('SELECT concat_ws('', '', start(1), finish(1, 201, ''{"a": 1}''), start(1))', 'clerk');
+  UPDATE (state, response_status, response_body, resource_id, expires_at) ON idempotency_keys TO regress_clerk;
+GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO regress_clerk;
+SELECT try('SELECT concat_ws('', '', start(1), finish(1, 201, ''{"a": 1}''), start(1))', 'regress_clerk');
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT start(1);
-SET LOCAL ROLE clerk;
+SET LOCAL ROLE regress_clerk;
 SELECT finish(1), current_setting('enable_seqscan');
 ROLLBACK;
 -- The CHECK, the foreign key and a NOT NULL hold as ever.
@@ -168,6 +168,6 @@ END
 $$;
 SELECT seconds(true) < 5 * seconds(false);
 DROP FUNCTION seconds;
-DROP OWNED BY clerk;
-DROP ROLE clerk;
+DROP OWNED BY regress_clerk;
+DROP ROLE regress_clerk;
 DROP FUNCTION works_after, delete_principal;

@@ -48,13 +48,14 @@ DELETE FROM idempotency_keys;
 SET idempotency.reuse_status = '';
 SELECT try('SELECT idempotency_setting(''reuse_status'')');
 -- The owner of the database needs no other right to store a setting.
-CREATE ROLE shop_owner LOGIN;
-DO $$ BEGIN EXECUTE format('ALTER DATABASE %I OWNER TO shop_owner', current_database()); END $$;
-\c - shop_owner
+CREATE ROLE regress_shop_owner;
+DO $$ BEGIN EXECUTE format('ALTER DATABASE %I OWNER TO regress_shop_owner', current_database()); END $$;
+\c
+SET SESSION AUTHORIZATION regress_shop_owner;
 SELECT idempotency_configure('key_ttl', '1d');
-\c - postgres
-DO $$ BEGIN EXECUTE format('ALTER DATABASE %I OWNER TO postgres', current_database()); END $$;
-DROP ROLE shop_owner;
+\c
+DO $$ BEGIN EXECUTE format('ALTER DATABASE %I OWNER TO CURRENT_USER', current_database()); END $$;
+DROP ROLE regress_shop_owner;
 -- Somebody drops the functions while the server computes an argument of one of them.
 \c
 SET client_min_messages = warning;

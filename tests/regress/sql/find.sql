@@ -32,15 +32,15 @@ SELECT status FROM idempotency_find_request(NULL, 'no key') UNION ALL SELECT sta
 SELECT try($$SELECT idempotency_find_request('00000000-0000-7000-8000-000000000001', key(1)::text, 'x')$$);
 SELECT try($$SELECT idempotency_find_request('00000000-0000-7000-8000-000000000001', key(1)::text, at => 'infinity')$$);
 -- A role that can read the keys needs no rights on the table of principals.
-CREATE ROLE reader;
-GRANT SELECT ON idempotency_keys TO reader;
-SET ROLE reader;
+CREATE ROLE regress_reader;
+GRANT SELECT ON idempotency_keys TO regress_reader;
+SET ROLE regress_reader;
 SELECT status FROM idempotency_find_request('00000000-0000-7000-8000-000000000001', '00000000-0000-7000-8000-000000000009');
 SELECT status FROM idempotency_find_request('00000000-0000-7000-8000-00000000dead', '00000000-0000-7000-8000-000000000009');
 SELECT current_user;
 RESET ROLE;
-REVOKE SELECT ON idempotency_keys FROM reader;
-DROP ROLE reader;
+REVOKE SELECT ON idempotency_keys FROM regress_reader;
+DROP ROLE regress_reader;
 DELETE FROM idempotency_keys;
 DROP FUNCTION find;
 -- The foreign key says which table has the principals. They can be in any partition of it.

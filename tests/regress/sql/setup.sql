@@ -1,6 +1,10 @@
 -- The extension, the tables by their migrations, and what the tests share. Runs first.
 \a \t
 SET client_min_messages = warning;
+-- Roles belong to the whole server, so teardown may drop only those that this run creates.
+CREATE TABLE created_roles AS
+SELECT name FROM unnest(ARRAY['idempotency_app', 'idempotency_worker']) AS name
+WHERE to_regrole(name) IS NULL;
 \getenv source PG_ABS_SRCDIR
 \set migration `sed '/^-- +goose Down/,$d' :'source'/../../migrations/00001_principals.sql`
 :migration

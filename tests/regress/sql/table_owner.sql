@@ -1,18 +1,18 @@
 -- The owner of the table can change it in any way. None of that reads memory, ends a session or gains rights.
 \a \t
 SET client_min_messages = warning;
-CREATE ROLE keys_owner LOGIN;
-GRANT idempotency_app TO keys_owner;
-GRANT ALL ON SCHEMA public TO keys_owner;
+CREATE ROLE regress_keys_owner LOGIN;
+GRANT idempotency_app TO regress_keys_owner;
+GRANT ALL ON SCHEMA public TO regress_keys_owner;
 ALTER TABLE idempotency_keys RENAME TO kept;
-SET ROLE keys_owner;
+SET ROLE regress_keys_owner;
 -- Puts a table in place of ours, then calls begin, begin for a stored key, and complete.
 CREATE FUNCTION with_table(definition text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
   results text;
 BEGIN
   EXECUTE definition;
-  SELECT string_agg(left(try(statement, 'keys_owner'), 90), E'\n  ') INTO results FROM (VALUES
+  SELECT string_agg(left(try(statement, 'regress_keys_owner'), 90), E'\n  ') INTO results FROM (VALUES
     ('SELECT start(1)'), ('SELECT start(2)'), ('SELECT start(1), finish(1, 201, ''{"a": 1}'')')) AS call (statement);
   RAISE SQLSTATE 'UNDO1' USING MESSAGE = results;
 EXCEPTION WHEN SQLSTATE 'UNDO1' THEN
@@ -37,7 +37,7 @@ SELECT definition, with_table(definition) FROM (VALUES
   (format('CREATE TABLE idempotency_keys (%s)', columns())),
   (format('CREATE TABLE idempotency_keys (%s, PRIMARY KEY (principal_id, key)); CREATE RULE r AS ON UPDATE TO idempotency_keys DO INSTEAD SELECT 1', columns())),
   (format('CREATE TABLE idempotency_keys (%s, PRIMARY KEY (principal_id, key)); CREATE RULE r AS ON INSERT TO idempotency_keys DO INSTEAD NOTHING', columns()))) AS tables (definition);
-SELECT try('SELECT start(1)', 'keys_owner');
+SELECT try('SELECT start(1)', 'regress_keys_owner');
 -- A trigger that swallows rows ends in an error, not in an endless loop.
 SELECT with_table(format('CREATE TABLE idempotency_keys (%s, PRIMARY KEY (principal_id, key));
   CREATE FUNCTION swallow() RETURNS trigger LANGUAGE plpgsql AS ''BEGIN RETURN NULL; END'';
@@ -50,7 +50,7 @@ CREATE FUNCTION gain_rights() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
   INSERT INTO public.ran_as VALUES (CURRENT_USER);
   BEGIN
-    ALTER ROLE keys_owner SUPERUSER;
+    ALTER ROLE regress_keys_owner SUPERUSER;
   EXCEPTION WHEN insufficient_privilege THEN
     NULL;
   END;
@@ -67,7 +67,7 @@ SELECT add_keys(1, '-1 hour');
 RESET ROLE;
 CALL idempotency_cleanup();
 SELECT * FROM ran_as;
-SELECT rolsuper, CURRENT_USER <> 'keys_owner' FROM pg_roles WHERE rolname = 'keys_owner';
-DROP OWNED BY keys_owner;
-DROP ROLE keys_owner;
+SELECT rolsuper, CURRENT_USER <> 'regress_keys_owner' FROM pg_roles WHERE rolname = 'regress_keys_owner';
+DROP OWNED BY regress_keys_owner;
+DROP ROLE regress_keys_owner;
 ALTER TABLE kept RENAME TO idempotency_keys;
