@@ -7,7 +7,7 @@
 . "$(dirname "$0")/../support/lib.sh"
 
 cannot_run() { echo "$1" >&2 && trap - EXIT && rmdir "$work" && exit 2; } # MESSAGE
-suites=(regress isolation portable partitioned schema)
+suites=(portable partitioned schema)
 
 copy_sources() { # FOLDER
   mkdir -p "$1"
@@ -59,6 +59,8 @@ test_that "PostgreSQL $version is installed" "install_$source"
 # Before PostgreSQL 18, the server of conda-forge takes extensions only from its own prefix.
 test_that "the extension builds for PostgreSQL $version" "with_$source" 'make extension WERROR=1 && make -C extension install'
 [ "$failed" = 0 ] || exit 0
+echo '# regress and isolation'
+"with_$source" tests/packaging/installcheck.sh || not_ok "make installcheck passes on PostgreSQL $version"
 for suite in "${suites[@]}"; do
   echo "# $suite"
   "with_$source" "tests/regress/run.sh $suite" || not_ok "$suite passes on PostgreSQL $version"
