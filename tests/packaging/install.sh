@@ -6,6 +6,20 @@
 # This build is configured, linked and installed anew. Its sources were compiled for the other suites already.
 export CMAKE_CXX_COMPILER_LAUNCHER="$PWD/tests/packaging/reuse_object.sh;$build"
 make_install() { make --no-print-directory install BUILD="$work/build" DESTDIR="$work/root" PREFIX=/usr; }
+# The build folder may be gone by then.
+make_uninstall() { make --no-print-directory uninstall BUILD="$work/none" DESTDIR="$work/root" PREFIX="$1"; } # PREFIX
+uninstall_from_another_prefix() {
+  ends_with 0 'no library was removed' make_uninstall /usr/local && tools
+}
+uninstall_beside_other_files() {
+  local others=("$work"/root/usr/{bin/idempotency-mine,share/idempotency/migrations/00099_mine.sql}
+    "$work/root$("$pg_config" --sharedir)/extension/other.control")
+  touch "${others[@]}"
+  make_uninstall /usr &&
+    diff <(printf '%s\n' "${others[@]}" | sort) <(find "$work/root" ! -type d | sort) &&
+    finds_nothing find "$work/root" -path "$work/root/*idempotency*" -type d -empty &&
+    [ -d "$work/root/usr/include" ]
+}
 nothing_outside() {
   local found
   found=$(find "$("$pg_config" --pkglibdir)" "$("$pg_config" --sharedir)" /usr/bin /usr/include /usr/lib /usr/local /usr/share -name '*idempotency*' -cnewer "$work/begin" || true)
@@ -127,6 +141,9 @@ if all_combinations; then
   test_that cmake_finds_the_package_there with_cmake "$work/own"
   test_that pkg_config_finds_the_library_there with_pkg_config "$work/own"
 fi
+test_that make_uninstall_keeps_the_library_of_another_prefix uninstall_from_another_prefix
+test_that make_uninstall_removes_only_what_make_install_added uninstall_beside_other_files
+test_that make_uninstall_can_be_repeated make_uninstall /usr
 test_that meta_json_is_what_pgxn_requires meta_json
 test_that every_part_has_the_version_of_the_extension one_version
 test_that the_packages_copyright_is_the_license copyright_is_the_license
