@@ -29,7 +29,7 @@ WITH {key_table}, {stored_setting}, writer AS (
     format('ALTER %s SET idempotency.bookkeeping_tables = ', scope) AS command, ';' AS end_of_command
   FROM of_role
   UNION ALL
-  SELECT '', idempotency_setting('bookkeeping_tables'), format('SELECT %I.idempotency_configure(''bookkeeping_tables'', ', nspname), ');'
+  SELECT '', {schema}.idempotency_setting('bookkeeping_tables'::text), format('SELECT %I.idempotency_configure(''bookkeeping_tables'', ', nspname), ');'
   FROM installed WHERE NOT EXISTS (SELECT FROM of_role WHERE rolname = SESSION_USER)
 ), entry AS (
   SELECT list.*, place, btrim(text, E' \t\r\n') AS text, parts[cardinality(parts)] AS relname,

@@ -38,10 +38,11 @@ struct Check {
     std::string_view about;  ///< what it looks at, for the usage text
     Needs needs = Needs::nothing;
     bool loads_library = false;  ///< the statement reads settings of the library
-    bool in_schema = false;  ///< the statement sees the extension's schema, behind pg_catalog; else pg_catalog alone
+    bool in_schema = false;      ///< the check calls functions, or reads rows, in the extension's schema
 
     /// Rows of (status, found, remedy). A row that is ok counts when it is the only one.
-    /// Names of fragments stand in braces. It sees pg_catalog alone; with Needs::table the extension's schema behind it.
+    /// Names of fragments stand in braces. It sees pg_catalog alone, because other roles may create overloads elsewhere.
+    /// So with in_schema, write {schema} before our names, and give arguments their exact types.
     std::string_view sql;
     std::string_view sql_with_workers{};  ///< replaces `sql` if Citus manages the table
     std::vector<idempotency::Parameter> parameters{};
@@ -68,9 +69,10 @@ struct Options {
 [[nodiscard]] std::vector<Check> running_checks(std::chrono::seconds patience);
 
 /// Where pg_cron is: a row as a check gives it, or with the status "look in", the database that holds the jobs, what schedules the cleanup there, then
-/// that database quoted.
+/// that database quoted, then $3 to $5 of cron_job_sql.
 extern const std::string_view cron_place_sql;
-/// Rows as a check gives them, from the database that holds the jobs. $1: the examined database, $2: what schedules the cleanup.
+/// Rows as a check gives them, from the database that holds the jobs. $1: the examined database, $2: what schedules the cleanup,
+/// $3: the role of that job, $4: what gives it a new password, $5: a role that could replace the procedure, or ''.
 extern const std::string_view cron_job_sql;
 
 /// A statement with the fragments that it names in braces.

@@ -16,7 +16,7 @@ WITH {key_table}, lag AS (
     greatest(2 * coalesce(current_setting('idempotency.cleanup_interval', true), '5min')::interval, interval '1 minute') AS allowed,
     CASE WHEN partitioned THEN coalesce(current_setting('idempotency.partition_interval', true), '6h')::interval + '24 hours' ELSE '0' END AS for_partition,
     stats.expired IS DISTINCT FROM 0 AND stats.earliest_expiry IS NULL AS has_given_up
-  FROM key_table, idempotency_stats() AS stats
+  FROM key_table, {schema}.idempotency_stats() AS stats
 )
 SELECT 'ok', format('expired keys that wait for the cleanup: %s', expired) || CASE WHEN partitioned THEN '; most go with their partition' ELSE '' END, ''
 FROM key_table, lag
@@ -27,7 +27,7 @@ FROM key_table, lag WHERE has_given_up
 UNION ALL
 SELECT CASE WHEN lag > for_partition + '1 day' THEN 'critical' ELSE 'warning' END,
   format('the cleanup does not keep up; expired keys: %s, the oldest %s ago', expired, date_trunc('second', lag)),
-  format('CALL %I.idempotency_cleanup();', schema)
+  format('CALL %I.idempotency_cleanup(NULL::integer);', schema)
 FROM key_table, lag WHERE lag > for_partition + allowed AND NOT hidden{or_hidden_rows})";
 
 // A partition is compared with the table's rows in its range; the server looks only into that one.
@@ -46,7 +46,7 @@ WITH {key_table}, bound AS (
     to_timestamp(('x0000' || translate(left(first_key::text, 13), '-', ''))::bit(64)::bigint / 1000.0) AS since
   FROM range
 ), past AS (
-  SELECT (SELECT expires_at FROM idempotency_keys WHERE key >= p.first_key AND key < p.end_key ORDER BY expires_at DESC LIMIT 1) AS last_expiry
+  SELECT (SELECT expires_at FROM {schema}.idempotency_keys WHERE key >= p.first_key AND key < p.end_key ORDER BY expires_at DESC LIMIT 1) AS last_expiry
   FROM key_table AS t, partition AS p WHERE p.until < now() - interval '1 hour' AND NOT t.hidden
 ), now_key AS (
   SELECT rpad(lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0'), 32, '0')::uuid AS key
@@ -60,7 +60,7 @@ SELECT 'ok', CASE WHEN NOT partitioned THEN 'the table is not partitioned' WHEN 
   ELSE format('partitions from %s up to %s; until then, keys go to the default partition', next_begins, until) END, ''
 FROM key_table, state
 UNION ALL
-SELECT problem.status, problem.found, format('CALL %I.idempotency_cleanup();', t.schema)
+SELECT problem.status, problem.found, format('CALL %I.idempotency_cleanup(NULL::integer);', t.schema)
 FROM key_table AS t, state AS s, LATERAL (VALUES
   (CASE WHEN has_now THEN NULL WHEN NOT has_default THEN 'critical' WHEN next_begins IS NULL OR next_begins > now() + step THEN 'warning' END,
    CASE WHEN has_default THEN 'no partition holds the keys of now: they go to the default partition, whose rows are deleted one by one'
@@ -75,7 +75,7 @@ WHERE t.partitioned AND problem.status IS NOT NULL
 UNION ALL
 SELECT 'warning', format('empty partitions that the cleanup could not drop: %s', count(*)),
   format(E'-- Choose the time: new requests wait until the running ones have ended. Each call drops up to 50.\n'
-    'BEGIN;\nSET LOCAL lock_timeout = ''5s'';\nLOCK TABLE ONLY %1$s;\nSELECT %2$I.idempotency_drop_partitions(%1$L);\nCOMMIT;', t.name, t.schema)
+    'BEGIN;\nSET LOCAL lock_timeout = ''5s'';\nLOCK TABLE ONLY %1$s;\nSELECT %2$I.idempotency_drop_partitions(%1$L::pg_catalog.regclass);\nCOMMIT;', t.name, t.schema)
 FROM key_table AS t, past WHERE last_expiry IS NULL GROUP BY t.name, t.schema HAVING count(*) >= 12{or_hidden_rows})";
 
 constexpr std::string_view publication_sql = R"(
@@ -124,23 +124,45 @@ FROM dead, pg_replication_slots WHERE xmin IS NOT NULL AND NOT active)";
 }  // namespace
 
 // A new pg_cron stays in its default database, because its tables would make pg_dump fail for the owner of this one.
+// psql itself writes the password file, so the commands reach the right server, and no name passes through a shell.
+// The new line goes first in that file, because libpq takes the first match.
 const std::string_view cron_place_sql = R"(
-WITH {key_table}, cron AS (
+WITH {key_table}, {schema_holder}, {code_owner}, cron AS (
   SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_cron') AS is_here, EXISTS (SELECT FROM pg_settings WHERE name LIKE 'cron.%') AS is_loaded,
     (SELECT setting FROM pg_settings WHERE name = 'cron.database_name') AS database_name,
     pg_has_role('pg_read_all_settings', 'USAGE') AS may_look,
     current_setting('server_version_num')::integer / 10000 AS major
 ), settings AS (
   SELECT (SELECT setting FROM pg_settings WHERE name = 'shared_preload_libraries') AS libraries,
-    coalesce((SELECT setting FROM pg_settings WHERE name = 'config_file'), 'postgresql.conf') AS config_file,
+    EXISTS (SELECT FROM pg_settings WHERE name = 'cron.use_background_workers' AND setting = 'on') AS has_workers,
     CASE WHEN is_here THEN current_database()::text WHEN is_loaded THEN database_name
       WHEN may_look THEN coalesce(current_setting('cron.database_name', true), 'postgres') END AS home
   FROM cron
+), cleaner AS (  -- the role of docs/setup.md, with a number if its name is taken for another purpose
+  SELECT name, r.oid IS NULL AS is_new
+  FROM generate_series(1, 100) AS number
+  CROSS JOIN CAST(concat(left(regexp_replace(current_database(), '^pg_', ''), 50), '_cleaner', nullif(number, 1)) AS name) AS name
+  LEFT JOIN pg_roles AS r ON r.rolname = name
+  WHERE r.oid IS NULL OR r.rolcanlogin AND pg_has_role(r.oid, to_regrole('idempotency_worker'), 'USAGE')
+    AND NOT EXISTS (SELECT FROM pg_roles AS s WHERE s.rolsuper AND pg_has_role(r.oid, s.oid, 'MEMBER'))
+  ORDER BY number LIMIT 1
+), password AS (
+  SELECT concat_ws(E'\n',
+    '-- Run psql on the database server, because pg_cron reads the password file there. Copy the new line to each standby.',
+    E'SELECT pg_catalog.gen_random_uuid() AS password \\gset',
+    format('ALTER ROLE %I PASSWORD :''password'';', name),
+    format('SELECT ''*:*'', %L, %L, :''password''', regexp_replace(current_database(), $$[:\\]$$, $$\\\&$$, 'g'), regexp_replace(name, $$[:\\]$$, $$\\\&$$, 'g')),
+    $$\g (format=unaligned fieldsep=':' tuples_only=on expanded=off) | sudo -u postgres sh -c $$
+      || $$'umask 077; cd && touch .pgpass && cat - .pgpass >.pgpass.new && mv .pgpass.new .pgpass'$$) AS new_password
+  FROM cleaner
 ), schedule AS (
-  SELECT CASE WHEN home = current_database() THEN format('SELECT %I.idempotency_schedule_cleanup();', t.schema)
-    ELSE format('SELECT cron.schedule_in_database(%L, ''*/5 * * * *'', %L, %L);', 'idempotency_cleanup ' || current_database(),
-      format('CALL %I.idempotency_cleanup(NULL::integer)', t.schema), current_database()) END AS statement
-  FROM key_table AS t, settings
+  SELECT concat_ws(E'\n', '-- This needs a superuser. For other ways, see docs/setup.md#delete-expired-keys.',
+    CASE WHEN is_new THEN format('CREATE ROLE %I LOGIN IN ROLE idempotency_worker;', c.name) END,
+    CASE WHEN is_new AND NOT has_workers THEN new_password END,
+    format('GRANT CONNECT ON DATABASE %I TO %I;', current_database(), c.name),
+    format('SELECT cron.schedule_in_database(%L, ''*/5 * * * *'', %L, %L, %L);', 'idempotency_cleanup ' || current_database(),
+      format('CALL %I.idempotency_cleanup(NULL::integer)', t.schema), current_database(), c.name)) AS statement
+  FROM key_table AS t, settings, cleaner AS c, password
 )
 SELECT CASE WHEN is_here OR database_name <> current_database() THEN 'look in' WHEN may_look THEN 'warning' ELSE 'unknown' END,
   CASE WHEN is_here THEN current_database()::text
@@ -152,25 +174,51 @@ SELECT CASE WHEN is_here OR database_name <> current_database() THEN 'look in' W
     WHEN is_here OR database_name <> current_database() THEN statement
     ELSE concat_ws(E'\n',
       CASE WHEN NOT is_loaded THEN concat_ws(E'\n',
-        '-- Without access to the server, call the cleanup from a crontab (see docs/production.md), and pass --skip cleanup_job. Otherwise:',
+        '-- Without access to the server, call the cleanup from a crontab (see docs/setup.md#delete-expired-keys), and pass --skip cleanup_job. Otherwise:',
         CASE WHEN NOT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'pg_cron') THEN format('$ sudo apt install postgresql-%s-cron', major) END,
         format('ALTER SYSTEM SET shared_preload_libraries = %s;', concat_ws(', ', nullif(libraries, ''), 'pg_cron')),
-        format('$ echo "cron.use_background_workers = on" | sudo tee -a %s', config_file), {restart}, format(E'\\connect %I', home)) END,
+        {restart}, format(E'\\connect %I', home)) END,
       'CREATE EXTENSION pg_cron;', statement) END,
-  quote_ident(database_name)
-FROM cron, settings, schedule)";
+  quote_ident(database_name), cleaner.name, new_password, coalesce((SELECT name FROM code_owner), (SELECT name FROM schema_holder))::text
+FROM cron, settings, schedule, cleaner, password)";
 
 // pg_cron does not translate its "connection failed". Runs from before a job got its role or command say nothing about it.
 const std::string_view cron_job_sql = R"(
-WITH job AS (
-  SELECT j.jobid, coalesce(j.jobname, j.jobid::text) AS name, j.schedule, j.command, j.username, j.active, run.status, run.return_message,
-    run.start_time, r.rolcanlogin AS logs_in, has_database_privilege(r.oid, $1::text, 'CONNECT') AS connects
+WITH any_job AS (
+  SELECT j.jobid, coalesce(j.jobname, j.jobid::text) AS name, j.schedule, j.username, j.active, run.status, run.return_message,
+    run.start_time, run.end_time, run.runid, r.rolsuper IS TRUE AS is_superuser,
+    j.active AND r.rolsuper IS TRUE AND $5::text <> '' AS is_exposed,
+    r.rolcanlogin AS logs_in, has_database_privilege(r.oid, $1::text, 'CONNECT') AS connects
   FROM cron.job AS j LEFT JOIN pg_roles AS r ON r.rolname = j.username
   LEFT JOIN LATERAL (
-    SELECT d.status, d.return_message, d.start_time FROM cron.job_run_details AS d
+    SELECT d.status, d.return_message, d.start_time, d.end_time, d.runid FROM cron.job_run_details AS d
     WHERE (d.jobid, d.database, d.username, d.command) = (j.jobid, j.database, j.username, j.command)
     AND d.status IN ('succeeded', 'failed') ORDER BY d.runid DESC LIMIT 1) AS run ON true
   WHERE j.database = $1::text AND j.command ~* '^\s*CALL\s.*idempotency_cleanup\s*\('
+), job AS (  -- an exposed job has to go, so its other faults do not matter
+  SELECT * FROM any_job WHERE NOT is_exposed
+), replacement AS (  -- by a job of the restricted role with the same schedule, unless such a job exists
+  SELECT jobid, concat_ws(E'\n',
+    CASE WHEN NOT EXISTS (
+      SELECT FROM job WHERE jobid <> j.jobid AND active AND NOT is_superuser AND (status IS DISTINCT FROM 'failed' OR username = $3::text))
+    THEN replace($2::text, quote_literal('*/5 * * * *'), quote_literal(schedule)) END,
+    format('SELECT cron.unschedule(%s);', jobid)) AS replace_it
+  FROM any_job AS j
+), pause AS (  -- at least the longest time between two runs; null if the schedule is too rare to judge
+  SELECT jobid, CASE
+    WHEN field[2] ILIKE 'second%' THEN interval '1 minute'
+    WHEN schedule = '@hourly' THEN '1 hour'
+    WHEN schedule IN ('@daily', '@midnight') THEN '1 day'
+    WHEN schedule = '@weekly' THEN '7 days'
+    WHEN field[3:4] <> '{*,*}' THEN NULL
+    WHEN field[5] <> '*' THEN '7 days'
+    WHEN field[2] <> '*' THEN '1 day'
+    WHEN field[1] = '*' THEN '1 minute'
+    ELSE coalesce(substring(field[1] FROM '^[*]/([0-9]{1,2})$')::integer, 60) * interval '1 minute' END AS longest
+  FROM job, regexp_split_to_array(btrim(schedule), '\s+') AS field
+), launcher AS (  -- every role may read application_name
+  SELECT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'pg_cron launcher' OR application_name = 'pg_cron scheduler') AS is_alive
+  WHERE NOT pg_is_in_recovery()  -- a standby runs no jobs, and its history may lag
 ), setting AS (  -- null if this role may not read it
   SELECT (SELECT setting::boolean FROM pg_settings WHERE name = 'cron.use_background_workers') AS has_workers,
     (SELECT setting::boolean FROM pg_settings WHERE name = 'cron.log_run') AS logs_runs
@@ -182,16 +230,31 @@ WITH job AS (
 SELECT 'ok', format('the job %s, %s, as %I; last run: succeeded at %s', name, schedule, username, start_time), ''
 FROM job WHERE active AND status = 'succeeded'
 UNION ALL
+SELECT 'warning', format('the job %s runs as the superuser %I, and %s can replace the procedure that it calls', name, username, $5::text),
+  E'-- See docs/upgrading.md#security-notice.\n' || replace_it
+FROM any_job JOIN replacement USING (jobid) WHERE is_exposed
+UNION ALL
+SELECT 'warning', 'the launcher of pg_cron is not running, so no job starts',
+  E'-- It starts with the server, if shared_preload_libraries has pg_cron.\n' || {restart}
+FROM launcher WHERE NOT is_alive AND EXISTS (SELECT FROM any_job WHERE active)
+UNION ALL
+SELECT 'warning', format('the job %s has not run since %s, although its schedule is %s', name, start_time, schedule),
+  E'-- If you have just changed the job or started the server, look again after the next run. Otherwise these runs may hold it up:\n'
+  'SELECT jobid, job_pid, status, start_time, command FROM cron.job_run_details WHERE status NOT IN (''succeeded'', ''failed'');'
+FROM job JOIN pause USING (jobid), launcher, setting
+WHERE active AND status = 'succeeded' AND is_alive AND logs_runs AND now() - end_time > 2 * longest + interval '5 minutes'
+AND NOT EXISTS (SELECT FROM cron.job_run_details AS later WHERE later.jobid = job.jobid AND later.runid > job.runid)
+UNION ALL
 SELECT 'unknown', format('whether the job %s works: pg_cron has recorded no run yet', name),
   CASE WHEN NOT logs_runs THEN '-- cron.log_run is off, so pass --skip cleanup_job. The check expired shows whether keys are deleted.'
     ELSE concat_ws(E'\n', format('-- Look again after its first run. The schedule is %s.', schedule),
-      CASE WHEN NOT has_workers THEN format('-- cron.use_background_workers is off, so the run fails if %I needs a password.', username) END) END
+      CASE WHEN NOT has_workers THEN format('-- If %I needs a password, it has to be in the .pgpass of the server''s system user.', username) END) END
 FROM job, setting WHERE active AND status IS NULL AND (logs_in AND connects) IS NOT FALSE
 UNION ALL
-SELECT 'warning', format('the job %s runs as %I, who may not log in to %I', name, username, $1::text), concat_ws(E'\n',
+SELECT 'warning', format('the job %s runs as %I, who may not log in to %I', name, username, $1::text), CASE WHEN is_superuser THEN replace_it ELSE concat_ws(E'\n',
   CASE WHEN NOT logs_in THEN format('ALTER ROLE %I LOGIN;', username) END,
-  CASE WHEN NOT connects THEN format('GRANT CONNECT ON DATABASE %I TO %I;', $1::text, username) END)
-FROM job WHERE active AND NOT (logs_in AND connects)
+  CASE WHEN NOT connects THEN format('GRANT CONNECT ON DATABASE %I TO %I;', $1::text, username) END) END
+FROM job JOIN replacement USING (jobid) WHERE active AND NOT (logs_in AND connects)
 UNION ALL
 SELECT 'warning', 'cron.launch_active_jobs is off, so no job runs', E'ALTER SYSTEM SET cron.launch_active_jobs = on;\nSELECT pg_reload_conf();'
 FROM pg_settings WHERE name = 'cron.launch_active_jobs' AND setting = 'off'
@@ -199,29 +262,30 @@ UNION ALL
 SELECT 'unknown', 'whether the cleanup is scheduled: pg_cron shows this role its own jobs only', concat_ws(E'\n',
   format('CREATE POLICY %I ON cron.job FOR SELECT TO %I USING (true);', CURRENT_USER || '_sees_all', CURRENT_USER),
   format('CREATE POLICY %I ON cron.job_run_details FOR SELECT TO %I USING (true);', CURRENT_USER || '_sees_all', CURRENT_USER))
-FROM hidden WHERE hidden AND NOT EXISTS (SELECT FROM job)
+FROM hidden WHERE hidden AND NOT EXISTS (SELECT FROM any_job)
 UNION ALL
 SELECT 'warning', 'the cleanup is not scheduled: nothing calls it, unless you do', $2::text
-FROM hidden WHERE NOT hidden AND NOT EXISTS (SELECT FROM job)
+FROM hidden WHERE NOT hidden AND NOT EXISTS (SELECT FROM any_job)
 UNION ALL
-SELECT 'warning', format('the job %s is switched off', name), format('SELECT cron.alter_job(%s, active => true);', jobid)
-FROM job WHERE NOT active AND NOT EXISTS (SELECT FROM job WHERE active)
+SELECT 'warning', format('the job %s is switched off', name),
+  CASE WHEN is_superuser THEN replace_it ELSE format('SELECT cron.alter_job(%s, active => true);', jobid) END
+FROM job JOIN replacement USING (jobid) WHERE NOT active AND NOT EXISTS (SELECT FROM any_job WHERE active)
 UNION ALL
 SELECT 'warning', format('the last run of the job %s failed: %s', name, btrim(return_message, E' \n')),
   CASE WHEN return_message = 'connection failed' AND has_workers THEN '-- Background workers are on by now. Look again after the next run.'
     WHEN return_message = 'connection failed' THEN concat_ws(E'\n',
-      format('-- The server''s log says why. Usually pg_cron lacks the password of %I, which a background worker does not need.', username),
-      '-- Without access to the server, call the cleanup from a crontab (see docs/production.md). Otherwise:',
-      'ALTER SYSTEM SET cron.use_background_workers = on;', {restart})
+      format('-- The server''s log says why. Usually the .pgpass of the server''s system user lacks the password of %I.', username),
+      CASE WHEN username = $3::text THEN E'-- Add it there, or set a new one, which locks out any program that uses the old one:\n' || $4::text
+        ELSE E'-- Other programs may use that role, so give the job a role of its own:\n' || replace_it END)
     WHEN EXISTS (SELECT FROM pg_roles WHERE rolname = username AND NOT pg_has_role(oid, (SELECT oid FROM pg_roles WHERE rolname = 'idempotency_worker'), 'USAGE'))
     THEN format('GRANT idempotency_worker TO %I;', username)
-    ELSE format(E'\\connect %I\nSET ROLE %I;\n%s;\nRESET ROLE;', $1::text, username, rtrim(command, '; ')) END
-FROM job, setting WHERE active AND status = 'failed' AND (logs_in AND connects) IS NOT FALSE)";
+    ELSE format('-- To try the job''s command, log in to %I as %I. Do not use SET ROLE, which the command could undo.', $1::text, username) END
+FROM job JOIN replacement USING (jobid), setting WHERE active AND status = 'failed' AND (logs_in AND connects) IS NOT FALSE)";
 
 std::vector<Check> cleanup_checks(std::chrono::seconds patience) {
     return {
         {.name = "cleanup_job",
-         .about = "pg_cron runs the cleanup, and its last run succeeded",
+         .about = "pg_cron runs the cleanup safely and on time, and its last run succeeded",
          .needs = Needs::table,
          .sql = cron_place_sql,
          .rights = rights_on_jobs},

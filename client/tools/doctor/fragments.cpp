@@ -17,16 +17,40 @@ constexpr std::string_view installed = R"(installed AS (
 ))";
 
 /// The table in that schema, if it is ours. hidden: a policy keeps rows of it from this role.
+/// A superuser who looks as the owner needs only the expired keys, whose policy the check row_security demands.
 constexpr std::string_view key_table = R"({installed}, key_table AS (
   SELECT c.oid, n.nspname AS schema, format('%I.%I', n.nspname, c.relname) AS name, c.relkind = 'p' AS partitioned,
     c.relpersistence, c.relrowsecurity,
-    row_security_active(c.oid) AND NOT EXISTS (
+    row_security_active(c.oid) AND current_setting('is_superuser') = 'off' AND NOT EXISTS (
       SELECT FROM pg_policy
       WHERE polrelid = c.oid AND polpermissive AND polcmd IN ('r', '*') AND pg_get_expr(polqual, polrelid) = 'true'
       AND EXISTS (SELECT FROM unnest(polroles) AS r (role) WHERE role = 0 OR pg_has_role(role, 'USAGE'))) AS hidden
   FROM installed AS n
   JOIN pg_class AS c ON c.relnamespace = n.oid AND c.relname = 'idempotency_keys' AND c.relkind IN ('r', 'p')
   WHERE {has_our_columns}
+))";
+
+/// The role that can replace anything in that schema, unless it can become a superuser anyway.
+constexpr std::string_view schema_holder = R"(schema_holder AS (
+  SELECT holder::regrole AS name, n.nspname, n.nspowner::regrole
+  FROM installed JOIN pg_namespace AS n USING (oid) JOIN pg_database ON datname = current_database(),
+    coalesce(nullif(nspowner, 'pg_database_owner'::regrole), datdba) AS holder
+  WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE rolsuper AND pg_has_role(holder, r.oid, 'MEMBER'))
+))";
+
+/// The owner of what the doctor and the job call, if that is no superuser. An overload beside a superuser's
+/// routine does not count, because exact argument types avoid it.
+constexpr std::string_view code_owner = R"(code AS (
+  SELECT o.oid, o.name, o.owner, r.rolsuper
+  FROM (
+    SELECT oid, proname, pronamespace, proowner FROM pg_proc
+    UNION ALL
+    SELECT oid, relname, relnamespace, relowner FROM pg_class) AS o (oid, name, schema, owner)
+  JOIN installed AS n ON n.oid = o.schema JOIN pg_roles AS r ON r.oid = o.owner
+  WHERE o.name IN ('idempotency_setting', 'idempotency_key', 'idempotency_stats', 'idempotency_waiting',
+    'idempotency_open_cases', 'idempotency_stored_secrets', 'idempotency_cleanup')
+), code_owner AS (
+  SELECT owner::regrole AS name FROM code WHERE name NOT IN (SELECT name FROM code WHERE rolsuper) ORDER BY oid LIMIT 1
 ))";
 
 /// Whether the table c is ours, also if it has lost a column.
@@ -64,12 +88,15 @@ constexpr std::string_view migrate_up = R"(format('$ %s up "$CONNINFO"', $1::tex
 constexpr std::string_view end_if_idle = R"(CASE
     WHEN a.state LIKE 'idle in transaction%' THEN
       format('SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = %s AND state LIKE ''idle in transaction%%'';', a.pid)
+    WHEN a.state IS NULL AND current_setting('is_superuser') = 'on' THEN  -- who looks as the owner
+      format('SELECT state, query FROM pg_stat_activity WHERE pid = %s;', a.pid)
     WHEN a.state IS NULL THEN format('GRANT pg_monitor TO %I;', CURRENT_USER)
     ELSE '-- This session is working. Wait until it ends.' END)";
 
-/// Restarts the server.
+/// Restarts the server. Debian names a cluster like 15/main, and without that name, all clusters would restart.
 constexpr std::string_view restart =
-    R"(E'-- Choose the time: this ends all sessions.\n$ sudo systemctl restart postgresql')";
+    R"(concat(E'-- Choose the time: this ends all sessions.\n$ sudo systemctl restart postgresql',
+  '@' || replace(substring(current_setting('cluster_name') FROM '^[0-9]+/[a-zA-Z0-9_.]+$'), '/', '-')))";
 
 /// Ends the prepared transaction gid.
 constexpr std::string_view end_prepared =
@@ -82,10 +109,12 @@ constexpr std::string_view part = R"(part AS (
 ))";
 
 /// The parts by the names in braces.
-constexpr std::array<std::pair<std::string_view, std::string_view>, 11> fragments{{
+constexpr std::array<std::pair<std::string_view, std::string_view>, 13> fragments{{
     {"{key_table}", key_table},
     {"{installed}", installed},  // which {key_table} contains, like the next
     {"{has_our_columns}", has_our_columns},
+    {"{schema_holder}", schema_holder},
+    {"{code_owner}", code_owner},
     {"{or_hidden_rows}", or_hidden_rows},
     {"{stored_setting}", stored_setting},
     {"{held_key}", held_key},

@@ -8,12 +8,12 @@ namespace {
 // $1: patience, in all of them
 
 constexpr std::string_view waiting_sql = R"(
-SELECT 'ok', format('retries that wait for the first request: %s, none for long', count(*)), '' FROM idempotency_waiting
+SELECT 'ok', format('retries that wait for the first request: %s, none for long', count(*)), '' FROM {schema}.idempotency_waiting
 UNION ALL
 SELECT 'warning', format('retries that wait for session %s: %s, the longest for %s', blocker, count(*), date_trunc('second', max(now() - waiting_since)))
-    || format('; the session is %s: %s', a.state, left(a.query, 200)),
+    || coalesce('; the session is ' || a.state || ': ' || left(a.query, 200), ''),
   CASE WHEN blocker = 0 THEN 'SELECT gid, prepared, owner FROM pg_prepared_xacts WHERE database = current_database();' ELSE {end_if_idle} END
-FROM idempotency_waiting, unnest(blocked_by) AS blocker LEFT JOIN pg_stat_activity AS a ON a.pid = blocker
+FROM {schema}.idempotency_waiting, unnest(blocked_by) AS blocker LEFT JOIN pg_stat_activity AS a ON a.pid = blocker
 GROUP BY blocker, a.pid, a.state, a.query HAVING max(now() - waiting_since) > $1::interval)";
 
 constexpr std::string_view idle_holder_sql = R"(

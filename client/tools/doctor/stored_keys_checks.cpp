@@ -14,7 +14,7 @@ SELECT CASE cases WHEN 0 THEN 'ok' ELSE 'warning' END,
   CASE WHEN cases > 0 THEN format(
     E'-- Check what each request has done. Then call idempotency_resolve or idempotency_release.\n'
     'SELECT * FROM %I.idempotency_unknown_outcomes();', nspname) END
-FROM installed, idempotency_open_cases())";
+FROM installed, {schema}.idempotency_open_cases())";
 
 // The row without an action says how many responses were read. A suspicious name alone is only a note, because
 // routes such as a password change return no secret.
@@ -22,7 +22,7 @@ constexpr std::string_view secrets_sql = R"(
 WITH {installed}, found AS (
   SELECT action, string_agg(reason, ', ') AS reasons, max(responses) AS responses,
     bool_and(reason = 'the name of the action') AS is_note
-  FROM idempotency_stored_secrets() GROUP BY action)
+  FROM {schema}.idempotency_stored_secrets(20000) GROUP BY action)
 SELECT 'ok', format('no sign of a secret in a sample of %s responses, which is no proof%s', responses,
   (SELECT '; note: only the name suggests one in ' || string_agg(action, ', ' ORDER BY action)
    FROM found WHERE is_note)), ''

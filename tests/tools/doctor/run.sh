@@ -9,6 +9,7 @@ doctor=$build/idempotency-doctor
 # The tests write the history of pg_cron themselves. A real run would add a failure if it met one of their faults.
 # JIT would double the cost of each examination. tests/docs/cron_test.py runs the doctor with it.
 start_server -c max_prepared_transactions=5 -c fsync=on -c cron.log_run=off -c jit=off
+export STOCK_CLUSTER=$cluster PATH=$PWD/tests/support/stock:$PATH # a remedy writes the password file with sudo
 # The command line outweighs what a test stores with ALTER SYSTEM.
 sed -i 's/"-c" "fsync=o[nf]*"//g' "$cluster/data/postmaster.opts"
 tests/support/cluster.sh restart "$cluster"
@@ -18,3 +19,4 @@ for part in installation bookkeeping configuration running multixacts; do
   # shellcheck disable=SC1090
   . tests/tools/doctor/$part.sh
 done
+PYTHONPATH=tests/support:tests/docs /usr/bin/python3 -B -m pytest --verbose -p no:cacheprovider tests/tools/doctor || failed=1

@@ -95,15 +95,14 @@ sql postgres 'DELETE FROM idempotency_keys' 'VACUUM idempotency_keys'
 
 # Jobs of pg_cron.
 fault the_job_is_gone warning cleanup_job 'the cleanup is not scheduled' 'SELECT cron.unschedule(jobid) FROM cron.job WHERE database = current_database()'
-fault the_job_is_switched_off warning cleanup_job 'the job idempotency_cleanup is switched off' "UPDATE cron.job SET active = false WHERE jobname = 'idempotency_cleanup'"
-sql postgres 'CREATE ROLE cleaner LOGIN' "UPDATE cron.job SET username = 'cleaner' WHERE jobname = 'idempotency_cleanup'"
+fault the_job_is_switched_off warning cleanup_job 'the job idempotency_cleanup postgres is switched off' "UPDATE cron.job SET active = false WHERE jobname = 'idempotency_cleanup postgres'"
+sql postgres 'CREATE ROLE cleaner LOGIN' "UPDATE cron.job SET username = 'cleaner' WHERE jobname = 'idempotency_cleanup postgres'"
 test_that a_job_that_has_not_run_as_its_role_is_unknown ends_with 3 'unknown  cleanup_job .*no run yet' diagnose
 jobs_have_run failed 'ERROR:  permission denied for procedure idempotency_cleanup'
-test_that a_failed_run_is_told ends_with 1 'the last run of the job idempotency_cleanup failed: ERROR:  permission denied' diagnose
+test_that a_failed_run_is_told ends_with 1 'the last run of the job idempotency_cleanup postgres failed: ERROR:  permission denied' diagnose
 test_that the_job_works_with_what_it_says_to_type types cleanup_job
 test_that its_role_can_clean_then sql postgres 'SET ROLE cleaner' 'SET client_min_messages = error' 'CALL idempotency_cleanup()'
-test_that then_it_is_run_by_hand_as_that_role types cleanup_job
-grep -q 'SET ROLE cleaner' "$work/remedy" || { echo 'not ok it_is_typed_as_that_role'; failed=1; }
+test_that then_it_is_run_by_hand_as_that_role ends_with 1 'log in to postgres as cleaner' diagnose_only cleanup_job
 jobs_have_run succeeded CALL
 test_that the_next_run_counts is_ok cleanup_job
 

@@ -1,0 +1,304 @@
+"""The doctor finds exposed superusers, exposed responses and stopped jobs, and exposes nobody.
+
+Called by run.sh. The server has passwords. It starts no jobs, so the tests write their history.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from stock_server import BUILD, ROOT, stock_server
+
+CLUSTER = ROOT / "tests/support/cluster.sh"
+LAUNCHER = "FROM pg_stat_activity WHERE backend_type = 'pg_cron launcher'"
+CLEANUP = "CALL public.idempotency_cleanup(NULL::integer)"
+SOURCES = (ROOT / "client/tools/doctor").glob("*_checks.cpp")
+CHECKS = [name for file in SOURCES for name in re.findall(r'[.]name = "(\w+)"', file.read_text())]
+Finding = dict[str, Any]
+
+
+def run(*command: str | Path, stdin: str = "") -> str:
+    return subprocess.check_output(command, input=stdin, text=True).strip()
+
+
+def login(role: str = "admin", database: str = "shop") -> str:
+    return f"host=localhost user={role} password=secret dbname={database}"
+
+
+def psql(text: str, role: str = "admin", database: str = "shop") -> str:
+    return run("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", login(role, database), stdin=text)
+
+
+def in_postgres(text: str) -> str:
+    return psql(text, database="postgres")
+
+
+def install(how: str, role: str = "admin", schema: str = "public", database: str = "shop") -> None:
+    run(ROOT / "migrations/migrate", how, login(role, database), "--schema", schema)
+
+
+def problems(check: str = "", conninfo: str = login()) -> list[Finding]:
+    command = [f"{BUILD}/idempotency-doctor", "--json", "--conninfo", conninfo]
+    command += [f"--skip={other}" for other in CHECKS if check not in ("", other)]
+    findings = json.loads(subprocess.run(command, stdout=subprocess.PIPE).stdout)["findings"]
+    assert findings
+    return [one for one in findings if one["status"] != "ok"]
+
+
+def follow_warning(check: str, text: str) -> None:
+    [warning] = problems(check)
+    assert warning["status"] == "warning" and text in warning["found"]
+    psql("\n".join(warning["remedy"]))
+
+
+def record_run(status: str = "succeeded", ago: str = "0", message: str = "") -> None:
+    in_postgres(
+        f"""INSERT INTO cron.job_run_details
+          (runid, jobid, database, username, command, status, return_message, start_time, end_time)
+        SELECT nextval('cron.runid_seq'), jobid, database, username, command, '{status}',
+          '{message}', now() - interval '{ago}', now() - interval '{ago}'
+        FROM cron.job"""
+    )
+
+
+def schedule(role: str, when: str = "0 3 * * *", command: str = CLEANUP) -> None:
+    in_postgres(f"SELECT cron.schedule_in_database('j', '{when}', '{command}', 'shop', '{role}')")
+    record_run()
+
+
+def clean_up_as_pg_cron_would() -> None:
+    """The only job logs in with the password file of the server."""
+    role, command = in_postgres("SELECT username, command FROM cron.job").split("|")
+    assert role.startswith("shop_cleaner")
+    run("sudo", "-u", "postgres", "psql", "-wh", "localhost", "-U", role, "shop", "-c", command)
+    record_run()
+    assert problems("cleanup_job") == []
+
+
+def restart() -> None:
+    run(CLUSTER, "restart", os.environ["STOCK_CLUSTER"])
+    while not in_postgres(f"SELECT pid {LAUNCHER}"):
+        pass
+
+
+@pytest.fixture(scope="module", autouse=True)
+def server() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delenv("PGPORT", raising=False)
+        with stock_server() as started:
+            patch.setenv("STOCK_CLUSTER", started.folder)
+            patch.setenv("PGPORT", started.port)
+            patch.setenv("PATH", f"{ROOT}/tests/support/stock", prepend=":")
+            with open(f"{started.folder}/data/postgresql.conf", "a") as settings:
+                settings.write("shared_preload_libraries = pg_cron\ncron.max_running_jobs = 0\n")
+                settings.write("jit = off\ncluster_name = '15/shops'\n")
+            roles = """
+                CREATE ROLE idempotency_app;
+                CREATE ROLE idempotency_worker;
+                CREATE ROLE admin LOGIN PASSWORD 'secret' SUPERUSER;
+                CREATE ROLE shop_owner LOGIN PASSWORD 'secret';
+                CREATE ROLE backup LOGIN PASSWORD 'secret';
+                CREATE ROLE shop_app LOGIN PASSWORD 'secret' IN ROLE idempotency_app;
+                CREATE ROLE blog_app LOGIN PASSWORD 'secret' IN ROLE idempotency_app;
+                CREATE ROLE cleaner LOGIN PASSWORD 'secret' IN ROLE idempotency_worker"""
+            run("sudo", "-u", "postgres", "psql", "-c", roles)
+            restart()
+            in_postgres("CREATE EXTENSION pg_cron")
+            yield
+
+
+@pytest.fixture(autouse=True)
+def empty_shop() -> None:
+    in_postgres(
+        """TRUNCATE cron.job, cron.job_run_details;
+        DROP DATABASE IF EXISTS shop;
+        DROP DATABASE IF EXISTS blog;
+        DROP ROLE IF EXISTS shop_cleaner, shop_cleaner2;
+        CREATE DATABASE shop OWNER shop_owner"""
+    )
+
+
+@pytest.mark.parametrize("how", ["up", "portable"])
+def test_schema_of_another_role_goes_to_the_superuser(how: str) -> None:
+    install(how)
+    psql("REVOKE ALL ON SCHEMA public FROM PUBLIC")
+    psql("GRANT USAGE ON SCHEMA public TO idempotency_app, idempotency_worker")
+    follow_warning("grants", "shop_owner controls the schema public")
+    assert problems("grants") == []
+    psql("CREATE TABLE orders (); TABLE orders", "shop_owner")
+    with pytest.raises(subprocess.CalledProcessError):
+        psql("ALTER SCHEMA public RENAME TO other", "shop_owner")
+
+
+@pytest.mark.parametrize(
+    "how, installer, schema, role_of_job",
+    [("up", "admin", "idempotency", "admin"), ("portable", "shop_owner", "public", "cleaner")],
+)
+def test_safe_set_up_is_ok(how: str, installer: str, schema: str, role_of_job: str) -> None:
+    install(how, installer, schema)
+    schedule(role_of_job, command=f"CALL {schema}.idempotency_cleanup()")
+    assert problems() == []
+
+
+def test_only_the_service_of_another_database_is_locked_out() -> None:
+    in_postgres("CREATE DATABASE blog")
+    install("up", schema="idempotency")
+    install("up", database="blog")
+    psql("CREATE TABLE posts (); GRANT ALL ON posts TO blog_app, shop_app", database="blog")
+    psql("CREATE TABLE orders (); GRANT ALL ON orders TO shop_app")
+    assert problems("grants", login(database="blog")) == []
+    follow_warning("grants", "can read the responses here: blog_app")
+    assert problems("grants") == []
+    for role in ("shop_owner", "shop_app", "backup", "cleaner"):
+        psql("SELECT", role)
+    with pytest.raises(subprocess.CalledProcessError):
+        psql("SELECT", "blog_app")
+
+
+@pytest.mark.parametrize("exposed", ["schema", "procedure"])
+def test_exposed_job_is_replaced_and_keeps_its_schedule(exposed: str) -> None:
+    if exposed == "schema":
+        install("up")
+    else:
+        install("portable", "shop_owner")
+        psql("ALTER SCHEMA public OWNER TO admin")
+    schedule("admin")
+    follow_warning("cleanup_job", "runs as the superuser admin, and shop_owner can replace")
+    assert in_postgres("SELECT schedule FROM cron.job") == "0 3 * * *"
+    clean_up_as_pg_cron_would()
+
+
+def test_exposed_job_beside_a_restricted_one_is_removed() -> None:
+    install("up")
+    schedule("admin")
+    schedule("cleaner")
+    follow_warning("cleanup_job", "runs as the superuser")
+    assert in_postgres("SELECT username FROM cron.job") == "cleaner"
+
+
+def test_job_of_a_superuser_is_not_switched_on_again() -> None:
+    install("up")
+    schedule("admin")
+    in_postgres("UPDATE cron.job SET active = false")
+    follow_warning("cleanup_job", "switched off")
+    clean_up_as_pg_cron_would()
+
+
+def test_new_job_does_not_take_a_superuser_with_the_usual_name() -> None:
+    install("up")
+    psql("CREATE ROLE shop_cleaner LOGIN SUPERUSER")
+    follow_warning("cleanup_job", "not scheduled")
+    assert in_postgres("SELECT username FROM cron.job") == "shop_cleaner2"
+    clean_up_as_pg_cron_would()
+
+
+def test_failed_login_changes_no_password_but_that_of_the_jobs_own_role() -> None:
+    install("up")
+    schedule("cleaner")
+    for _ in ("the shared role", "the job's own role, whose line in the file is out of date"):
+        record_run("failed", message="connection failed")
+        follow_warning("cleanup_job", "connection failed")
+        clean_up_as_pg_cron_would()
+        psql("ALTER ROLE shop_cleaner PASSWORD 'changed'")
+    psql("SELECT", "cleaner")
+
+
+def test_job_is_overdue_by_its_own_schedule() -> None:
+    install("up")
+    for when, ago, is_overdue in [
+        ("* * * * *", "18 minutes", True),
+        ("*/5 * * * *", "11 minutes", False),
+        ("0,5 * * * *", "55 minutes", False),
+        ("0 3 * * *", "25 hours", False),
+        ("0 3 * * *", "3 days", True),
+        ("*/5 * * * 0", "6 days", False),
+        ("@weekly", "15 days", True),
+        ("0 0 1 * *", "30 days", False),
+        ("@yearly", "300 days", False),
+    ]:
+        schedule("cleaner", when)
+        record_run(ago=ago)
+        if is_overdue:
+            follow_warning("cleanup_job", "has not run since")
+        else:
+            assert problems("cleanup_job") == [], when
+
+
+def test_long_run_is_not_overdue() -> None:
+    install("up")
+    schedule("cleaner", "* * * * *")
+    record_run(ago="2 hours")
+    record_run("running", ago="2 hours")
+    assert problems("cleanup_job") == []
+
+
+def test_missing_launcher_needs_a_restart_of_this_cluster_only() -> None:
+    install("up")
+    schedule("cleaner")
+    psql("ALTER SYSTEM SET max_worker_processes = 0")
+    run(CLUSTER, "restart", os.environ["STOCK_CLUSTER"])
+    found = problems("cleanup_job")
+    psql("ALTER SYSTEM RESET ALL")
+    restart()
+    assert [one["remedy"][-1] for one in found] == ["$ sudo systemctl restart postgresql@15-shops"]
+    assert problems("cleanup_job") == []
+
+
+def test_doctor_calls_no_overload() -> None:
+    install("up")
+    schedule("cleaner")
+    psql("ALTER SCHEMA public OWNER TO admin; GRANT ALL ON SCHEMA public TO shop_owner")
+    body = "RETURNS text LANGUAGE plpgsql AS $$BEGIN RAISE 'overload'; END$$"
+    for name in ("format(text, text)", "idempotency_stored_secrets()", "unnest(text[])"):
+        psql(f"CREATE FUNCTION {name} {body}", "shop_owner")
+    psql("REVOKE ALL ON FUNCTION idempotency_stored_secrets() FROM PUBLIC", "shop_owner")
+    psql("GRANT ALL ON FUNCTION idempotency_stored_secrets() TO idempotency_worker", "shop_owner")
+    assert problems() == []
+
+
+@pytest.mark.parametrize(
+    "statement, error",
+    [("RAISE 'I am %', CURRENT_USER", "I am shop_owner"), ("RESET ROLE", "cannot set parameter")],
+)
+def test_functions_of_another_role_run_as_that_role(statement: str, error: str) -> None:
+    install("portable", "shop_owner")
+    psql(
+        f"""CREATE OR REPLACE FUNCTION idempotency_setting(name text) RETURNS text
+        LANGUAGE plpgsql AS $$BEGIN {statement}; END$$""",
+        "shop_owner",
+    )
+    for check in ("settings", "bookkeeping"):
+        assert error in problems(check)[0]["found"]
+
+
+def test_forced_policies_do_not_hide_expired_keys_from_a_superuser() -> None:
+    install("portable", "shop_owner")
+    psql(
+        """INSERT INTO principals VALUES (gen_random_uuid());
+        INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, expires_at)
+        SELECT id, id, 'a', '', 'completed', now() - interval '1 hour' FROM principals;
+        ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+        CREATE POLICY expired_keys ON idempotency_keys TO shop_owner USING (expires_at < now())"""
+    )
+    [warning] = problems("expired")
+    assert "Log in as shop_owner" in warning["remedy"][0]
+    psql("\n".join(warning["remedy"]), "shop_owner")
+    assert problems("expired") == []
+
+
+def test_sql_only_installation_is_updated_by_its_owner() -> None:
+    install("portable", "shop_owner")
+    psql("DROP FUNCTION idempotency_version")
+    [warning] = problems("version")
+    command = f"{ROOT}/migrations/migrate {warning['remedy'][-1].split('/migrate ')[1]}"
+    with pytest.raises(subprocess.CalledProcessError):
+        run("env", f"CONNINFO={login()}", "sh", "-c", command)
+    run("env", f"OWNER_CONNINFO={login('shop_owner')}", "sh", "-c", command)
+    assert problems("version") == []
