@@ -4,13 +4,20 @@
 # We write ours there only if they are among the application's, or if they have always been there.
 # shellcheck shell=bash
 
+# Lets the next statements find the application's tables. Other roles may have put overloads into
+# those schemas, so a call there needs either pg_catalog before its name, or exact argument types.
+seeing_tables() {
+  echo "SELECT FROM pg_catalog.set_config('search_path',"
+  echo "  pg_catalog.current_setting('idempotency_migrate.table_path'), true) \\gset"
+}
+
 # Makes the psql variable ours, an array, and has_history.
 reading_state() {
   finding "$new_schema"
   steps applied
   echo 'AS ours \gset'
-  echo 'SET LOCAL search_path TO DEFAULT;'
-  echo "SELECT to_regclass('goose_db_version') IS NOT NULL AS has_history \\gset"
+  seeing_tables
+  echo "SELECT pg_catalog.to_regclass('goose_db_version') IS NOT NULL AS has_history \\gset"
 }
 
 # The last row of a version counts.
@@ -49,12 +56,13 @@ INSERT INTO goose_db_version (version_id, is_applied) VALUES (0, true);
 SQL
     return
   done
-  printf '%s\n' '\set records f' '\if :has_history' "$(steps goose_made_it)" 'AS records \gset' '\endif'
+  printf '%s\n' '\set records f' '\if :has_history' "$(steps trusts_history)" 'AS is_trusted \gset' \
+    '\if :is_trusted' "$(steps goose_made_it)" 'AS records \gset' '\endif' '\endif'
 }
 
 recording() { # IS-APPLIED FILE...
   local file
-  printf '%s\n' '\if :records' 'SET LOCAL search_path TO DEFAULT;'
+  printf '%s\n' '\if :records' "$(seeing_tables)"
   for file in "${@:2}"; do
     echo 'INSERT INTO goose_db_version (version_id, is_applied)'
     echo "SELECT $(number_of "$file"), $1 WHERE $(is_recorded "$file") <> $1;"
@@ -62,9 +70,15 @@ recording() { # IS-APPLIED FILE...
   echo '\endif'
 }
 
+# Our released migrations cannot change, so this corrects their calls that an overload could capture.
+without_overloads() {
+  sed -E 's/ (format|to_regrole|to_regproc)\(/ pg_catalog.\1(/g; s/ \* 1000\)/ * 1000::numeric)/'
+}
+
 statements() { # FOLDER FILE Up|Down
   has_statement < <(section "$1/$2" "$3") || fail "$2 has no statement in its section $3"
   if ! is_ours "$1" "$2"; then
+    echo 'SET LOCAL search_path TO DEFAULT;'
     section "$1/$2" "$3"
     return
   fi
@@ -74,13 +88,13 @@ statements() { # FOLDER FILE Up|Down
     00002_*:Down) steps release_tables ;;
   esac
   # Our migrations name no schema.
-  echo "SELECT FROM set_config('search_path', current_setting('idempotency_migrate.home') || ', '"
-  echo "  || current_setting('idempotency_migrate.search_path'), true) \\gset"
+  echo "SELECT FROM set_config('search_path', concat_ws(', ', current_setting('idempotency_migrate.home'),"
+  echo "  nullif(current_setting('idempotency_migrate.table_path'), '')), true) \\gset"
   case $2:$3 in
     00003_*:Down) ;;
     00005_*:Up) steps distribute ;; # the migration knows only our own table of principals
     00005_*:Down) steps undistribute ;;
-    *) section "$1/$2" "$3" ;;
+    *) section "$1/$2" "$3" | without_overloads ;;
   esac
 }
 

@@ -25,8 +25,8 @@ DECLARE
   is_ours boolean;
 BEGIN
   EXECUTE format($query$
-    SELECT coalesce($1, %1$s.idempotency_setting('key_ttl')),
-      %1$s.idempotency_setting('unknown_outcome_ttl')$query$, home)
+    SELECT coalesce($1, %1$s.idempotency_setting('key_ttl'::text)),
+      %1$s.idempotency_setting('unknown_outcome_ttl'::text)$query$, home)
   INTO ttl, unknown_outcome_ttl
   USING claim ->> 'ttl';
   expiry := (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC';

@@ -253,8 +253,9 @@ BEGIN
   is_settled := (held.state = 'settled' AND held.created_at = created_at) IS TRUE;
   IF is_settled THEN
     EXECUTE format($query$
-      SELECT %1$s.idempotency_setting('key_ttl'),
-        greatest($1, clock_timestamp() + %1$s.idempotency_setting('unknown_outcome_ttl')::interval)
+      SELECT %1$s.idempotency_setting('key_ttl'::text),
+        greatest($1,
+          clock_timestamp() + %1$s.idempotency_setting('unknown_outcome_ttl'::text)::interval)
       $query$, home)
     INTO ttl, keep_until
     USING held.expires_at;

@@ -89,7 +89,8 @@ CREATE FUNCTION @extschema@.idempotency_silent_since()
 RETURNS timestamptz
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 RETURN pg_catalog.timezone('UTC', pg_catalog.timezone('UTC', pg_catalog.clock_timestamp())
-  OPERATOR(pg_catalog.-) @extschema@.idempotency_setting('takeover_after')::pg_catalog.interval);
+  OPERATOR(pg_catalog.-)
+  @extschema@.idempotency_setting('takeover_after'::pg_catalog.text)::pg_catalog.interval);
 
 COMMENT ON FUNCTION @extschema@.idempotency_silent_since IS
 'Internal: an attempt that began at this time or earlier no longer counts as running.';

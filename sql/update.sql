@@ -6,3 +6,8 @@
 \echo Use "ALTER EXTENSION pg_idempotency UPDATE" to load this file. \quit
 
 -- @changes@
+
+-- Whoever updates with ALTER EXTENSION gets the warnings too. migrations/migrate shows them itself.
+SELECT @extschema@.idempotency_install_warnings('@extschema@'::pg_catalog.regnamespace)
+WHERE pg_catalog.to_regclass('@extschema@.idempotency_keys') IS NOT NULL
+AND coalesce(pg_catalog.current_setting('idempotency_migrate.home', true), '') = '';

@@ -91,7 +91,14 @@ BEGIN
   EXCEPTION WHEN insufficient_privilege THEN
     RAISE WARNING 'the functions do not belong to the owner of the table idempotency_keys'
       USING DETAIL = SQLERRM || '.',
-      HINT = 'The cleanup needs that. Run migrations/migrate up as a superuser.';
+      HINT = format('The cleanup needs that. Let an administrator run: %s Then run '
+        'migrations/migrate up again as %I.',
+        CASE WHEN (SELECT rolsuper FROM pg_roles WHERE oid = owner)
+          THEN format('ALTER TABLE %s.idempotency_keys OWNER TO %I;', home, CURRENT_USER)
+          ELSE format('GRANT %1$s TO %2$I; GRANT CREATE ON SCHEMA %3$s TO %1$s;',
+            owner, CURRENT_USER, home)
+        END,
+        CURRENT_USER);
   END;
 END
 $$;

@@ -12,6 +12,8 @@ BEGIN
   -- IF NOT EXISTS would need the privilege to create the schema even if the schema exists.
   IF to_regnamespace(home) IS NULL THEN
     EXECUTE format('CREATE SCHEMA %s', home);
+    -- A handler may switch to any role, and that role then calls idempotency_mark.
+    EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
   END IF;
 END
 $$;

@@ -16,17 +16,19 @@ BEGIN
   -- Refuse the SQL-only installation now. Citus would refuse its table later because of a trigger,
   -- and advise dropping the trigger. But that trigger keeps a key from committing without a
   -- response.
-  IF current_setting('idempotency_migrate.installed') = 'portable' THEN
+  IF pg_catalog.current_setting('idempotency_migrate.installed') = 'portable' THEN
     RAISE feature_not_supported USING
       MESSAGE = 'Citus needs the extension pg_idempotency',
       DETAIL = 'Citus cannot distribute the keys of the SQL-only installation.',
       HINT = 'Install the files of the extension on every node. Then run as a superuser: '
-        'migrations/migrate extension CONNINFO, and this migration again.';
+        'migrations/migrate extension CONNINFO, and this migration again. If another role owns the '
+        'tables, read docs/upgrading.md#security-notice first.';
   END IF;
 
   SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key
   FROM pg_constraint
-  WHERE conrelid = 'idempotency_keys'::regclass AND conname = 'idempotency_keys_principal_id_fkey';
+  WHERE conrelid = 'idempotency_keys'::regclass::oid
+  AND conname = 'idempotency_keys_principal_id_fkey';
 
   -- Citus wants foreign keys added after the tables are distributed.
   IF foreign_key IS NOT NULL THEN
@@ -34,14 +36,14 @@ BEGIN
     SELECT partmethod = 'h' AS is_distributed, partmethod = 'n' AND repmodel = 't' AS is_reference
     INTO placement
     FROM pg_dist_partition
-    WHERE logicalrelid = principals;
+    WHERE logicalrelid::oid = principals::oid;
     IF placement.is_distributed THEN
       colocate_with := principals;
     ELSIF placement.is_reference IS NOT TRUE THEN
-      PERFORM create_reference_table(principals);
+      PERFORM pg_catalog.create_reference_table(principals);
     END IF;
   END IF;
-  PERFORM create_distributed_table(
+  PERFORM pg_catalog.create_distributed_table(
     'idempotency_keys', 'principal_id', colocate_with => colocate_with);
   IF foreign_key IS NOT NULL THEN
     EXECUTE 'ALTER TABLE idempotency_keys ADD CONSTRAINT idempotency_keys_principal_id_fkey '

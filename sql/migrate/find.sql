@@ -6,13 +6,14 @@
 --   home          the schema of the installation, quoted
 --   installed     its kind: extension, portable or none
 --   search_path   the search path of the caller
+--   table_path    the same without pg_catalog, which PostgreSQL then searches first
 DO $$
 DECLARE
-  search_path text := pg_catalog.current_setting('search_path');
-  visible name[] := pg_catalog.current_schemas(false);
-  new_schema text := pg_catalog.current_setting('idempotency_migrate.new_schema');
-  home text;
-  installed text;
+  search_path pg_catalog.text := pg_catalog.current_setting('search_path');
+  visible pg_catalog.name[] := pg_catalog.current_schemas(false);
+  new_schema pg_catalog.text := pg_catalog.current_setting('idempotency_migrate.new_schema');
+  home pg_catalog.text;
+  installed pg_catalog.text;
 BEGIN
   -- With the caller's search path, somebody else's function could run with the caller's privileges.
   SET LOCAL search_path = pg_catalog, pg_temp;
@@ -51,6 +52,8 @@ BEGIN
   home := coalesce(home, quote_ident(coalesce(nullif(new_schema, ''), visible[1], 'public')));
   PERFORM set_config('idempotency_migrate.home', home, true),
     set_config('idempotency_migrate.installed', coalesce(installed, 'none'), true),
-    set_config('idempotency_migrate.search_path', search_path, true);
+    set_config('idempotency_migrate.search_path', search_path, true),
+    set_config('idempotency_migrate.table_path', array_to_string(ARRAY(
+      SELECT quote_ident(unnest(array_remove(visible, 'pg_catalog')))), ', '), true);
 END
 $$;

@@ -7,7 +7,7 @@ SELECT EXISTS (
   SELECT FROM goose_db_version AS recorded
   JOIN pg_catalog.pg_type AS made ON made.xmin = recorded.xmin
   WHERE made.typnamespace = pg_catalog.to_regnamespace(
-    pg_catalog.current_setting('idempotency_migrate.home'))
+    pg_catalog.current_setting('idempotency_migrate.home'))::oid
   AND (made.typname, recorded.version_id)
     IN (('principals', 1), ('idempotency_keys', 2), ('idempotency_keys', 4))
   AND NOT EXISTS (SELECT FROM goose_db_version WHERE version_id = 0 AND xmin = recorded.xmin)

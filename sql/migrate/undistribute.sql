@@ -10,15 +10,16 @@ DECLARE
 BEGIN
   SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key
   FROM pg_constraint
-  WHERE conrelid = 'idempotency_keys'::regclass AND conname = 'idempotency_keys_principal_id_fkey';
+  WHERE conrelid = 'idempotency_keys'::regclass::oid
+  AND conname = 'idempotency_keys_principal_id_fkey';
 
   ALTER TABLE idempotency_keys DROP CONSTRAINT IF EXISTS idempotency_keys_principal_id_fkey;
-  PERFORM undistribute_table('idempotency_keys');
+  PERFORM pg_catalog.undistribute_table('idempotency_keys');
   IF foreign_key IS NULL THEN
     RETURN;
   END IF;
   IF is_ours THEN
-    PERFORM undistribute_table(principals);
+    PERFORM pg_catalog.undistribute_table(principals);
   END IF;
   EXECUTE 'ALTER TABLE idempotency_keys ADD CONSTRAINT idempotency_keys_principal_id_fkey '
     || foreign_key;

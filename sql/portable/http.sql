@@ -15,7 +15,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7 IS
 -- Reads the value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose
 -- parameters are ignored. Returns NULL if the value does not have the format.
 CREATE FUNCTION @extschema@.idempotency_key_of_header(
-  value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
+  value text, format text DEFAULT @extschema@.idempotency_setting('key_format'::text))
 RETURNS uuid
 LANGUAGE plpgsql STABLE
 -- The function sets its own search_path. Otherwise PostgreSQL would spend time on planning it again
@@ -66,7 +66,7 @@ BEGIN
       -- digits. We accept such a key in every format.
       OR is_quoted AND bare ~ '^[0-9]{1,20}$')
   THEN
-    RETURN @extschema@.idempotency_key(bare);
+    RETURN @extschema@.idempotency_key(VARIADIC ARRAY[bare]);
   END IF;
   RETURN NULL;
 END
@@ -189,7 +189,9 @@ BEGIN
   -- The label "(header) " records that a client, and not a step, has chosen this key. Libraries of
   -- 1.2 also claim the keys of their steps through this function, and always set key_format to
   -- "text" for that. So with "text" the key may be a step's, and we omit the label.
-  IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
+  IF could_be_step AND action <> ''
+    AND @extschema@.idempotency_setting('key_format'::text) <> 'text'
+  THEN
     label := '(header) ';
   END IF;
   claim := @extschema@.idempotency_claim(
@@ -200,7 +202,7 @@ BEGIN
   ELSIF claim.outcome = 'replay'
     AND could_be_step
     AND @extschema@.idempotency_is_of_other_kind(
-      '@extschema@.idempotency_keys', principal_id, id, action, false)
+      '@extschema@.idempotency_keys'::regclass, principal_id, id, action, false)
   THEN
     claim.outcome := 'reuse';
   END IF;
@@ -320,7 +322,9 @@ BEGIN
   FROM @extschema@.idempotency_keys AS k
   WHERE k.principal_id = principal_id AND k.key = id;
   IF NOT FOUND THEN
-    IF NOT @extschema@.idempotency_has_principal(principal_id) THEN
+    IF NOT @extschema@.idempotency_has_principal(
+      principal_id::@extschema@.idempotency_id_from_reader)
+    THEN
       SELECT p.status, p.headers, p.body INTO status, headers, body
       FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
     END IF;
@@ -338,7 +342,7 @@ BEGIN
       RETURN; -- the request has committed a step, but has no response yet
     ELSIF @extschema@.idempotency_could_be_step(id, key)
       AND @extschema@.idempotency_is_of_other_kind(
-        '@extschema@.idempotency_keys', principal_id, id, NULL, false)
+        '@extschema@.idempotency_keys'::regclass, principal_id, id, NULL, false)
     THEN
       claim.outcome := 'reuse';
     END IF;
@@ -371,7 +375,7 @@ BEGIN
     RETURN (false, '{}'::json, nullif(body, ''));
   END IF;
   ending := @extschema@.idempotency_end(principal_id, id,
-    status, nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
+    status, nullif(body, ''), NULL::bytea, given, one_time_secret, false, resource_id, location);
   RETURN (ending.stored, ending.headers, coalesce(ending.new_body, nullif(body, '')));
 END
 $$;
@@ -394,7 +398,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   RETURN @extschema@.idempotency_end_text(
-    principal_id, key, status, body, one_time_secret, resource_id, location, NULL);
+    principal_id, key, status, body, one_time_secret, resource_id, location, NULL::jsonb);
 END
 $$;
 

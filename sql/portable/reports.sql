@@ -35,7 +35,9 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'the functions of pg_idempotency do not belong to '
         'the owner of the table idempotency_keys',
-      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+      HINT = 'Run migrations/migrate up as the owner of the functions, who must be a member of the '
+        'role that owns the table. If only the table belongs to a superuser, give it to the owner '
+        'of the functions instead.';
   ELSIF row_security_active(keys) AND NOT (
     SELECT coalesce(bool_and(polpermissive) AND bool_or(
       condition = 'true' OR NOT needs_all_keys AND condition LIKE '%''app.principal''%'), false)

@@ -24,7 +24,7 @@ BEGIN
     WHEN 'validation_failed' THEN
       status := 400;
       title := 'Bad Request';
-      key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'));
+      key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'::text));
       detail := format('The header Idempotency-Key must be %s.',
         CASE key_format
           WHEN 'uuidv7' THEN 'one UUID of version 7'
@@ -85,7 +85,7 @@ BEGIN
       reason := 'one_time_secret';
       hint := 'create a new one';
     WHEN 'idempotency_key_reuse' THEN
-      status := @extschema@.idempotency_setting('reuse_status');
+      status := @extschema@.idempotency_setting('reuse_status'::text);
       title := CASE status WHEN 409 THEN 'Conflict' ELSE 'Unprocessable Content' END;
       detail := 'This Idempotency-Key belongs to another request. Use a new key for a new request.';
   END CASE;
@@ -100,7 +100,7 @@ BEGIN
   body := json_strip_nulls(row_to_json(p))
   FROM (
     SELECT
-      replace(@extschema@.idempotency_setting('error_url'), '{code}', code) AS type,
+      replace(@extschema@.idempotency_setting('error_url'::text), '{code}', code) AS type,
       title, status, detail, code, errors, reason, hint,
       nullif(correlation_id, '') AS correlation_id) AS p;
   RETURN (status, headers, body, NULL::bytea);
@@ -201,7 +201,7 @@ DECLARE
   without_secret @extschema@.idempotency_http_response := (
     claim.response_status,
     @extschema@.idempotency_headers(
-      claim.response_status, NULL, claim.resource_id, location, false),
+      claim.response_status::integer, NULL::jsonb, claim.resource_id, location, false),
     NULL,
     NULL);
 BEGIN

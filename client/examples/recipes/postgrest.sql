@@ -22,6 +22,7 @@
 --   409. If statement_timeout ends the wait first, the retry gets a 500.
 -- - The key is malformed (400) or belongs to other arguments (422), or the token has no sub (401).
 BEGIN;
+SET LOCAL search_path = pg_catalog, pg_temp;
 
 DO $$
 DECLARE
@@ -31,6 +32,16 @@ DECLARE
 BEGIN
   -- The functions below keep this search path: only the installation, and temporary tables last.
   SELECT pronamespace INTO STRICT home FROM pg_proc WHERE proname = 'idempotency_open';
+  -- Whoever can create functions in that schema could have them run with our privileges.
+  IF current_setting('is_superuser')::boolean AND EXISTS (
+    SELECT FROM pg_roles
+    WHERE rolname <> 'pg_database_owner' AND has_schema_privilege(oid, home, 'CREATE')
+    AND NOT pg_has_role(oid, CURRENT_USER, 'MEMBER'))
+  THEN
+    RAISE 'other roles can create functions in the schema %', home USING HINT =
+      'Run this file as a member of idempotency_app that is not a superuser, '
+      'and may create a schema.';
+  END IF;
   PERFORM set_config('search_path', home || ', pg_temp', true);
 
   -- Stop if a token can reach the tables, as default privileges allow in the schema public.

@@ -14,13 +14,14 @@ SET LOCAL idempotency_migrate.wanted = 'portable';
 --   home          the schema of the installation, quoted
 --   installed     its kind: extension, portable or none
 --   search_path   the search path of the caller
+--   table_path    the same without pg_catalog, which PostgreSQL then searches first
 DO $$
 DECLARE
-  search_path text := pg_catalog.current_setting('search_path');
-  visible name[] := pg_catalog.current_schemas(false);
-  new_schema text := pg_catalog.current_setting('idempotency_migrate.new_schema');
-  home text;
-  installed text;
+  search_path pg_catalog.text := pg_catalog.current_setting('search_path');
+  visible pg_catalog.name[] := pg_catalog.current_schemas(false);
+  new_schema pg_catalog.text := pg_catalog.current_setting('idempotency_migrate.new_schema');
+  home pg_catalog.text;
+  installed pg_catalog.text;
 BEGIN
   -- With the caller's search path, somebody else's function could run with the caller's privileges.
   SET LOCAL search_path = pg_catalog, pg_temp;
@@ -59,13 +60,15 @@ BEGIN
   home := coalesce(home, quote_ident(coalesce(nullif(new_schema, ''), visible[1], 'public')));
   PERFORM set_config('idempotency_migrate.home', home, true),
     set_config('idempotency_migrate.installed', coalesce(installed, 'none'), true),
-    set_config('idempotency_migrate.search_path', search_path, true);
+    set_config('idempotency_migrate.search_path', search_path, true),
+    set_config('idempotency_migrate.table_path', array_to_string(ARRAY(
+      SELECT quote_ident(unnest(array_remove(visible, 'pg_catalog')))), ', '), true);
 END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.9';
-SET LOCAL idempotency_migrate.portable_hash = '3ac2267e973f1f5dea747121afdfc58dead842d5f09426d8897516fa5a8a7524';
+SET LOCAL idempotency_migrate.portable_hash = 'd95e354bd709f59fd10d760cde7de29f10b271841743acabea7867267abc98f4';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -314,11 +317,32 @@ BEGIN
           'a retry can write a second time.', keys),
         HINT = 'Run: '
           || CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency') THEN ''
-            ELSE 'migrations/migrate extension CONNINFO, as a superuser. Then: ' END
+            ELSE 'migrations/migrate extension CONNINFO, as a superuser (if another role owns the '
+              'tables, read docs/upgrading.md#security-notice first). Then: ' END
           || 'migrations/migrate up CONNINFO migrations/citus. The folder migrations is in the '
           'sources of pg_idempotency, and in /usr/share/idempotency with idempotency-tools.';
     END IF;
   END IF;
+
+  -- Some of our functions run as the table's owner, and find the table by its schema's name. We
+  -- only warn, because the application may depend on who owns what. The hint's GRANT gives back all
+  -- privileges that the schema's owner had.
+  FOR stranger IN
+    SELECT holder::regrole AS name, nspowner::regrole AS grantee, relowner::regrole AS superuser
+    FROM pg_class AS c
+    JOIN pg_roles AS r ON r.oid = relowner AND rolsuper
+    JOIN pg_namespace AS n ON n.oid = relnamespace
+    JOIN pg_database ON datname = current_database()
+    CROSS JOIN coalesce(nullif(nspowner, 'pg_database_owner'::regrole), datdba) AS holder
+    WHERE c.oid = keys AND NOT pg_has_role(holder, relowner, 'MEMBER')
+  LOOP
+    RAISE WARNING 'the role % could get its own code run by a superuser', stranger.name
+      USING DETAIL = format('It owns the schema %s, and a superuser owns our tables in it. '
+        'See docs/upgrading.md#security-notice.', home),
+      HINT = format('As a superuser, run: ALTER SCHEMA %1$s OWNER TO %2$s; '
+        'GRANT ALL ON SCHEMA %1$s TO %3$s WITH GRANT OPTION;',
+        home, stranger.superuser, stranger.grantee);
+  END LOOP;
 
   EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
 
@@ -389,8 +413,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
-'Internal: warns if Citus needs its migration, if new users cannot be added, or if default '
-'privileges have opened the tables or the cleanup to other roles.';
+'Internal: warns if Citus needs its migration, if another role owns the schema of a superuser''s '
+'tables, if new users cannot be added, or if default privileges have opened the tables or the '
+'cleanup to other roles.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text
@@ -402,7 +427,7 @@ DECLARE
     SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency');
   home regnamespace := coalesce(extension_home, to_regnamespace('@extschema@'));
   missing_grants text := format('SELECT ARRAY(SELECT %s.idempotency_install_grants($1))', home);
-  hint text := 'Run the installation as the owner of that object, or as a superuser.';
+  hint text := 'Let the owner of that object run this GRANT, and then install again.';
   wanted text[];
   refused text[];
   missing text;
@@ -459,7 +484,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_install_grants,
   @extschema@.idempotency_install_warnings
 TO PUBLIC;
-SELECT @extschema@.idempotency_install_tables('@extschema@');
+SELECT @extschema@.idempotency_install_tables('@extschema@'::regnamespace);
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
 -- This file has the keys and the settings. The folder portable and the files that both installations share have the rest.
@@ -715,7 +740,7 @@ BEGIN
     wait_timeout := '10s';
     IF NOT @extschema@.idempotency_setting_is('wait_timeout', '10s') THEN
       wait_timeout := ceil(
-        extract(epoch FROM @extschema@.idempotency_setting('wait_timeout')::interval) * 1000);
+        extract(epoch FROM @extschema@.idempotency_setting('wait_timeout'::text)::interval) * 1000);
     END IF;
   END IF;
 
@@ -729,7 +754,7 @@ BEGIN
     ttl := interval '24 hours';
   ELSIF ttl IS NULL THEN
     ttl := make_interval(
-      secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl')::interval));
+      secs => extract(epoch FROM @extschema@.idempotency_setting('key_ttl'::text)::interval));
   END IF;
   ends_at := (called_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC'; -- where each day has 24 hours
   IF ends_at <= called_at THEN
@@ -739,7 +764,7 @@ BEGIN
     RAISE invalid_parameter_value USING MESSAGE = 'ttl must be positive', HINT = 'Pass an interval such as ''24 hours'', or leave it out to use idempotency.key_ttl.';
   END IF;
   IF NOT @extschema@.idempotency_setting_is('refuse_late_retries', 'off') THEN
-    IF @extschema@.idempotency_setting('refuse_late_retries') = 'on' THEN
+    IF @extschema@.idempotency_setting('refuse_late_retries'::text) = 'on' THEN
       -- The key lives at least until its deadline. So a wrong clock never leaves a time in which it
       -- is neither known nor refused.
       made_at := @extschema@.idempotency_time_in(dated_key);
@@ -751,7 +776,8 @@ BEGIN
   IF attempt IS NOT NULL THEN
     takeover_seconds := @extschema@.idempotency_takeover_seconds();
     keep_until := greatest(ends_at, called_at + make_interval(secs => takeover_seconds
-      + extract(epoch FROM @extschema@.idempotency_setting('unknown_outcome_ttl')::interval)));
+      + extract(
+        epoch FROM @extschema@.idempotency_setting('unknown_outcome_ttl'::text)::interval)));
     times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until, 'takeover_seconds', takeover_seconds);
     status := 100;
   END IF;
@@ -863,7 +889,7 @@ $$;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_size(bytes integer) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-  largest bigint := pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
+  largest bigint := pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text));
 BEGIN
   IF bytes > largest THEN
     RAISE program_limit_exceeded USING MESSAGE = 'the response is too large to be stored',
@@ -887,7 +913,7 @@ BEGIN
     SELECT k.ctid INTO place FROM @extschema@.idempotency_keys AS k WHERE (k.principal_id, k.key, k.state, k.response_status) = (principal, id, 'in_progress', 0);
   END IF;
   IF place IS NULL THEN
-    IF current_setting('idempotency_claim.place', true) <> '' AND @extschema@.idempotency_principal_is_deleted('@extschema@.idempotency_keys', principal) THEN
+    IF current_setting('idempotency_claim.place', true) <> '' AND @extschema@.idempotency_principal_is_deleted('@extschema@.idempotency_keys'::regclass, principal) THEN
       RETURN NULL;
     END IF;
     RAISE SQLSTATE 'IK003' USING MESSAGE = 'this transaction has no such key in progress',
@@ -929,7 +955,7 @@ BEGIN
     END IF;
     place := @extschema@.idempotency_place($1, $2);
     IF place IS NULL THEN
-      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', $1, claim);
+      PERFORM @extschema@.idempotency_require_no_retry('@extschema@'::regnamespace, $1, claim);
       RETURN false;
     END IF;
   END LOOP;
@@ -999,7 +1025,10 @@ BEGIN
   PERFORM FROM pg_class WHERE oid = TG_RELID AND pg_has_role(relowner, CURRENT_USER, 'MEMBER');
   IF NOT FOUND OR TG_RELID IS DISTINCT FROM to_regclass('@extschema@.idempotency_keys') THEN
     RAISE insufficient_privilege USING MESSAGE = 'the functions of pg_idempotency do not belong to the owner of the table idempotency_keys',
-      DETAIL = 'The table has a new owner, or the schema a new name.', HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+      DETAIL = 'The table has a new owner, or the schema a new name.',
+      HINT = 'Run migrations/migrate up as the owner of the functions, who must be a member of the '
+        'role that owns the table. If only the table belongs to a superuser, give it to the owner '
+        'of the functions instead.';
   END IF;
   place := currtid2('@extschema@.idempotency_keys', NEW.ctid); -- of the newest version of the row; see idempotency_place
   IF has_policies THEN
@@ -1152,7 +1181,8 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_silent_since()
 RETURNS timestamptz
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 RETURN pg_catalog.timezone('UTC', pg_catalog.timezone('UTC', pg_catalog.clock_timestamp())
-  OPERATOR(pg_catalog.-) @extschema@.idempotency_setting('takeover_after')::pg_catalog.interval);
+  OPERATOR(pg_catalog.-)
+  @extschema@.idempotency_setting('takeover_after'::pg_catalog.text)::pg_catalog.interval);
 
 COMMENT ON FUNCTION @extschema@.idempotency_silent_since IS
 'Internal: an attempt that began at this time or earlier no longer counts as running.';
@@ -1755,13 +1785,15 @@ BEGIN
   END IF;
 
   claim := @extschema@.idempotency_claim(
-    principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL, true, id);
+    principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval,
+    NULL::timestamptz, true, id);
   IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
     claim := (@extschema@.idempotency_claim_over_draft(
-      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval, NULL)).claim;
+      principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval,
+      NULL::uuid)).claim;
   END IF;
   IF claim.outcome = 'started' THEN
-    PERFORM @extschema@.idempotency_store(principal, id, 102, NULL, NULL);
+    PERFORM @extschema@.idempotency_store(principal, id, 102, NULL::jsonb, NULL::uuid);
     RETURN NULL;
   END IF;
 
@@ -1830,7 +1862,8 @@ BEGIN
       AND NOT is_undone
       AND NOT @extschema@.idempotency_savepoint_has_written(claimed_by);
     has_written := @extschema@.idempotency_has_run_command(principal, id)
-      AND (is_undone OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'));
+      AND (is_undone
+        OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'::regclass));
     -- A 304 is allowed after an UPDATE that found no row. Above, we saw that no savepoint had
     -- written, but that proves nothing if the handler runs without a savepoint. So we ask again,
     -- now that idempotency_has_run_command has updated the key's row. The answer is true only if
@@ -1929,7 +1962,7 @@ BEGIN
     -- A body that is far too long to be stored is treated as binary, which saves a copy.
     content := CASE
       WHEN length(body) <= 64 * 1024 * 1024
-        OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'))
+        OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text))
       THEN convert_from(body, 'UTF8')
     END;
   EXCEPTION WHEN data_exception THEN
@@ -1955,7 +1988,8 @@ BEGIN
     IF @extschema@.idempotency_place(principal, id) IS NULL THEN
       -- The key's row is gone, because the step has deleted its principal. A step must not do that,
       -- so this call raises IK003.
-      PERFORM @extschema@.idempotency_require_no_retry('@extschema@', principal, opened);
+      PERFORM @extschema@.idempotency_require_no_retry(
+        '@extschema@'::regnamespace, principal, opened);
     END IF;
     refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
     IF refusal.status IS NOT NULL THEN
@@ -1970,7 +2004,7 @@ BEGIN
     THEN
       has_effect := response @> '{"has_effect": true}'
         OR @extschema@.idempotency_has_run_command(principal, id)
-          AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
+          AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'::regclass);
     END IF;
     concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
   END IF;
@@ -1978,17 +2012,18 @@ BEGIN
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
     has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
-    resource_id, opened ->> 'location', NULL, opened);
+    resource_id, opened ->> 'location', NULL::timestamptz, opened);
   IF NOT ending.stored THEN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
   ELSIF is_secret AND given ? 'Location' THEN
     ending.headers := ending.headers::jsonb - 'Location';
   ELSIF response ? 'cookies' THEN
     PERFORM @extschema@.idempotency_store_cookies(
-      '@extschema@.idempotency_keys', principal, id, ending.headers, response);
+      '@extschema@.idempotency_keys'::regclass, principal, id, ending.headers, response);
   END IF;
   IF concerns_drafts THEN
-    PERFORM @extschema@.idempotency_end_form('@extschema@.idempotency_keys', principal, id, status,
+    PERFORM @extschema@.idempotency_end_form(
+      '@extschema@.idempotency_keys'::regclass, principal, id, status,
       opened ? 'by_script', has_effect IS NOT FALSE, opened ->> 'replaced_draft');
   END IF;
 
@@ -2011,7 +2046,7 @@ LANGUAGE plpgsql
 AS $$
 BEGIN
   IF jsonb_typeof(claim) IS DISTINCT FROM 'object' THEN
-    PERFORM @extschema@.idempotency_check_members('claim', claim, '{}');
+    PERFORM @extschema@.idempotency_check_members('claim', claim, '{}'::jsonb);
   END IF;
   PERFORM @extschema@.idempotency_check_members('response', response, '{
     "status": "a number",
@@ -2025,7 +2060,7 @@ BEGIN
     "incomplete": "true or false",
     "marked": "true or false",
     "single_commit": "true or false",
-    "cookies": "an array of strings"}');
+    "cookies": "an array of strings"}'::jsonb);
   IF NOT claim ? 'attempt' THEN
     PERFORM @extschema@.idempotency_refuse_member('response', name, 'left out in one transaction')
     FROM unnest(ARRAY['incomplete', 'marked', 'single_commit']) AS name
@@ -2209,14 +2244,16 @@ AS $$
 DECLARE
   has_effect boolean := @extschema@.idempotency_has_run_command(principal, id);
   is_in_savepoint boolean :=
-    @extschema@.idempotency_store(principal, id, -status, whole, resource_id, NULL, claim);
+    @extschema@.idempotency_store(
+      principal, id, -status, whole, resource_id, NULL::timestamptz, claim);
 BEGIN
   -- has_effect is also true after a command that only locked rows or was rolled back.
   -- idempotency_may_have_written is more exact, but slower, because it reads pg_locks. So we call
   -- it only for an HTML page with a 2xx status. For a redirect we trust has_effect, because most
   -- redirects do follow a write.
   IF has_effect AND status < 300 THEN
-    has_effect := @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys');
+    has_effect :=
+      @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'::regclass);
   END IF;
   IF NOT has_effect THEN
     DELETE FROM @extschema@.idempotency_keys AS k
@@ -2390,7 +2427,7 @@ BEGIN
 
   IF NOT @extschema@.idempotency_setting_is('jsonb_limit', 'off') THEN
     is_above_limit := given IS NOT NULL AND octet_length(body)
-      > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'), 'off'));
+      > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'::text), 'off'));
   END IF;
   IF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
     BEGIN
@@ -2461,7 +2498,7 @@ BEGIN
     -- recognizes the placeholder only in a row with such a status.
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
-        '{"one_time_secret": true}', resource_id, expiry, claim));
+        '{"one_time_secret": true}'::jsonb, resource_id, expiry, claim));
   ELSIF is_plain THEN
     RETURN (true, headers, document::text,
       @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry, claim));
@@ -2723,7 +2760,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7 IS
 -- Reads the value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose
 -- parameters are ignored. Returns NULL if the value does not have the format.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_of_header(
-  value text, format text DEFAULT @extschema@.idempotency_setting('key_format'))
+  value text, format text DEFAULT @extschema@.idempotency_setting('key_format'::text))
 RETURNS uuid
 LANGUAGE plpgsql STABLE
 -- The function sets its own search_path. Otherwise PostgreSQL would spend time on planning it again
@@ -2774,7 +2811,7 @@ BEGIN
       -- digits. We accept such a key in every format.
       OR is_quoted AND bare ~ '^[0-9]{1,20}$')
   THEN
-    RETURN @extschema@.idempotency_key(bare);
+    RETURN @extschema@.idempotency_key(VARIADIC ARRAY[bare]);
   END IF;
   RETURN NULL;
 END
@@ -2897,7 +2934,9 @@ BEGIN
   -- The label "(header) " records that a client, and not a step, has chosen this key. Libraries of
   -- 1.2 also claim the keys of their steps through this function, and always set key_format to
   -- "text" for that. So with "text" the key may be a step's, and we omit the label.
-  IF could_be_step AND action <> '' AND @extschema@.idempotency_setting('key_format') <> 'text' THEN
+  IF could_be_step AND action <> ''
+    AND @extschema@.idempotency_setting('key_format'::text) <> 'text'
+  THEN
     label := '(header) ';
   END IF;
   claim := @extschema@.idempotency_claim(
@@ -2908,7 +2947,7 @@ BEGIN
   ELSIF claim.outcome = 'replay'
     AND could_be_step
     AND @extschema@.idempotency_is_of_other_kind(
-      '@extschema@.idempotency_keys', principal_id, id, action, false)
+      '@extschema@.idempotency_keys'::regclass, principal_id, id, action, false)
   THEN
     claim.outcome := 'reuse';
   END IF;
@@ -3028,7 +3067,9 @@ BEGIN
   FROM @extschema@.idempotency_keys AS k
   WHERE k.principal_id = principal_id AND k.key = id;
   IF NOT FOUND THEN
-    IF NOT @extschema@.idempotency_has_principal(principal_id) THEN
+    IF NOT @extschema@.idempotency_has_principal(
+      principal_id::@extschema@.idempotency_id_from_reader)
+    THEN
       SELECT p.status, p.headers, p.body INTO status, headers, body
       FROM @extschema@.idempotency_problem('unknown_principal', correlation_id) AS p;
     END IF;
@@ -3046,7 +3087,7 @@ BEGIN
       RETURN; -- the request has committed a step, but has no response yet
     ELSIF @extschema@.idempotency_could_be_step(id, key)
       AND @extschema@.idempotency_is_of_other_kind(
-        '@extschema@.idempotency_keys', principal_id, id, NULL, false)
+        '@extschema@.idempotency_keys'::regclass, principal_id, id, NULL, false)
     THEN
       claim.outcome := 'reuse';
     END IF;
@@ -3079,7 +3120,7 @@ BEGIN
     RETURN (false, '{}'::json, nullif(body, ''));
   END IF;
   ending := @extschema@.idempotency_end(principal_id, id,
-    status, nullif(body, ''), NULL, given, one_time_secret, false, resource_id, location);
+    status, nullif(body, ''), NULL::bytea, given, one_time_secret, false, resource_id, location);
   RETURN (ending.stored, ending.headers, coalesce(ending.new_body, nullif(body, '')));
 END
 $$;
@@ -3102,7 +3143,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
   RETURN @extschema@.idempotency_end_text(
-    principal_id, key, status, body, one_time_secret, resource_id, location, NULL);
+    principal_id, key, status, body, one_time_secret, resource_id, location, NULL::jsonb);
 END
 $$;
 
@@ -3197,7 +3238,9 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'the functions of pg_idempotency do not belong to '
         'the owner of the table idempotency_keys',
-      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+      HINT = 'Run migrations/migrate up as the owner of the functions, who must be a member of the '
+        'role that owns the table. If only the table belongs to a superuser, give it to the owner '
+        'of the functions instead.';
   END IF;
 
   -- With FORCE ROW LEVEL SECURITY, the policies apply to this function too. Only the extension can
@@ -3266,9 +3309,9 @@ DECLARE
   open_cases bigint := 0;
   reached pg_catalog.text;
 BEGIN
-  PERFORM @extschema@.idempotency_setting('wait_timeout');
+  PERFORM @extschema@.idempotency_setting('wait_timeout'::pg_catalog.text);
   IF batch_size IS NULL THEN
-    PERFORM @extschema@.idempotency_setting('cleanup_batch_size');
+    PERFORM @extschema@.idempotency_setting('cleanup_batch_size'::pg_catalog.text);
   END IF;
   LOOP
     PERFORM pg_catalog.set_config('idempotency_cleanup.reached', reached, true);
@@ -3346,7 +3389,9 @@ BEGIN
   IF NOT FOUND THEN
     RAISE WARNING 'could not add the principal of a request' USING
       DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
-      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+      HINT = 'Give principals and idempotency_keys to the same role, which is not a superuser. '
+        'Then run migrations/migrate up as the owner of the functions, who must be a member of '
+        'that role.';
     RETURN false;
   END IF;
   EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals)
@@ -3376,12 +3421,12 @@ BEGIN
   FOR tries IN 1..100 LOOP
     SELECT * INTO was_draft, replaced_draft
     FROM @extschema@.idempotency_take_draft(
-      '@extschema@.idempotency_keys', principal, id, fingerprint);
+      '@extschema@.idempotency_keys'::regclass, principal, id, fingerprint);
     -- Claim again even if the row is no longer a draft. In a double click, the first click may have
     -- just replaced the draft with its own response. The claim then gives the second click a
     -- replay.
     claim := @extschema@.idempotency_claim(
-      principal, id, action, fingerprint, ttl, NULL, true, id, attempt);
+      principal, id, action, fingerprint, ttl, NULL::timestamptz, true, id, attempt);
     EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
   END LOOP;
 END
@@ -3406,7 +3451,8 @@ BEGIN
     AND request -> 'create_principal' IS DISTINCT FROM 'false'
   THEN
     IF @extschema@.idempotency_adds_as_owner() THEN
-      is_added := @extschema@.idempotency_add_own_principal(principal);
+      is_added := @extschema@.idempotency_add_own_principal(
+        principal::@extschema@.idempotency_id_from_app);
     ELSE
       is_added := @extschema@.idempotency_add_principal(principal);
     END IF;
@@ -3427,7 +3473,7 @@ BEGIN
   response := @extschema@.idempotency_response(claim, location, request ->> 'correlation_id');
   IF claim.outcome = 'replay' AND request -> 'replay_cookies' = 'true' THEN
     response.headers := @extschema@.idempotency_with_cookies(
-      response.headers, claim.response_status, claim.response_body);
+      response.headers, claim.response_status::integer, claim.response_body);
   END IF;
   RETURN @extschema@.idempotency_with_response(
     CASE WHEN request ->> 'step' IS NOT NULL AND response.status = 200 THEN 'skip' ELSE 'send' END,
@@ -3499,7 +3545,7 @@ BEGIN
       "guest": "true or false",
       "replay_cookies": "true or false",
       "mark_first": "true or false",
-      "by_script": "true or false"}');
+      "by_script": "true or false"}'::jsonb);
     IF request @> '{"mark_first": true}' AND request ->> 'attempt' IS NULL THEN
       PERFORM @extschema@.idempotency_refuse_member(
         'request', 'mark_first', 'left out if there is no attempt');
@@ -3540,7 +3586,7 @@ BEGIN
   IF is_usual_key THEN
     key := given_key::uuid;
   ELSE
-    key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'));
+    key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'::text));
     key := @extschema@.idempotency_key_of_header(given_key, key_format);
   END IF;
   IF is_guest AND key IS NOT NULL THEN
@@ -3548,7 +3594,7 @@ BEGIN
     -- partitions and the check for late retries read them.
     key := overlay(
       overlay(
-        @extschema@.idempotency_key('guest', guest, key::text)::text
+        @extschema@.idempotency_key(VARIADIC ARRAY['guest', guest, key::text])::text
         PLACING left(key::text, 15) FROM 1)
       PLACING substr(key::text, 20, 1) FROM 20);
   END IF;
@@ -3576,7 +3622,7 @@ BEGIN
     END IF;
     IF request ->> 'step' IS NOT NULL THEN
       step_key := @extschema@.idempotency_key(
-        principal::text, key::text, 'step ' || (request ->> 'step'));
+        VARIADIC ARRAY[principal::text, key::text, 'step ' || (request ->> 'step')]);
       action := action || ' ' || (request ->> 'step');
     END IF;
     ttl := (request ->> 'ttl')::interval;
@@ -3590,22 +3636,24 @@ BEGIN
   END IF;
 
   claim := @extschema@.idempotency_claim(
-    principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
+    principal, coalesce(step_key, key), action, fingerprint, ttl,
+    NULL::timestamptz, true, key, attempt);
   IF claim.outcome <> 'started' THEN
     FOREACH candidate IN ARRAY coalesce(older, '{}') LOOP
       EXIT WHEN claim.outcome <> 'reuse';
       claim := @extschema@.idempotency_claim(
-        principal, coalesce(step_key, key), action, candidate, ttl, NULL, true, key, attempt);
+        principal, coalesce(step_key, key), action, candidate, ttl,
+        NULL::timestamptz, true, key, attempt);
     END LOOP;
     IF claim.outcome IN ('reuse', 'in_progress') AND step_key IS NULL THEN
       key_after_redirects := @extschema@.idempotency_follow_redirects(
-        '@extschema@.idempotency_keys', principal, key, action, fingerprint);
+        '@extschema@.idempotency_keys'::regclass, principal, key, action, fingerprint);
     END IF;
     IF key_after_redirects IS NOT NULL THEN
       key := key_after_redirects;
       FOREACH candidate IN ARRAY fingerprint || older LOOP
         claim := @extschema@.idempotency_claim(
-          principal, key, action, candidate, ttl, NULL, true, key, attempt);
+          principal, key, action, candidate, ttl, NULL::timestamptz, true, key, attempt);
         EXIT WHEN claim.outcome <> 'reuse';
       END LOOP;
     END IF;
@@ -3613,11 +3661,13 @@ BEGIN
       IF marks_first THEN
         PERFORM @extschema@.idempotency_unmark_lost_claim(principal, key, attempt);
       END IF;
-      checked := @extschema@.idempotency_meet_attempt('@extschema@.idempotency_keys', principal,
+      checked := @extschema@.idempotency_meet_attempt(
+        '@extschema@.idempotency_keys'::regclass, principal,
         coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
       IF checked.verdict = 'free' THEN
         claim := @extschema@.idempotency_claim(
-          principal, coalesce(step_key, key), action, fingerprint, ttl, NULL, true, key, attempt);
+          principal, coalesce(step_key, key), action, fingerprint, ttl,
+          NULL::timestamptz, true, key, attempt);
       ELSIF checked.verdict <> 'running' THEN
         RETURN @extschema@.idempotency_after_attempt(
           checked.verdict, checked.first_status, request ->> 'correlation_id');
@@ -3631,7 +3681,7 @@ BEGIN
     END IF;
     IF claim.outcome = 'replay'
       AND (is_labelled OR step_key IS NOT NULL)
-      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys',
+      AND @extschema@.idempotency_is_of_other_kind('@extschema@.idempotency_keys'::regclass,
         principal, coalesce(step_key, key), request ->> 'action', step_key IS NOT NULL)
     THEN
       claim.outcome := 'reuse';
@@ -3640,7 +3690,7 @@ BEGIN
       RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
     ELSIF key_after_redirects IS NOT NULL THEN
       PERFORM @extschema@.idempotency_keep_redirects(
-        '@extschema@.idempotency_keys', principal, key);
+        '@extschema@.idempotency_keys'::regclass, principal, key);
     END IF;
   END IF;
 
@@ -3654,7 +3704,8 @@ BEGIN
     idle_timeout := '30min';
     IF NOT @extschema@.idempotency_setting_is('idle_timeout', '30min') THEN
       idle_timeout := coalesce(ceil(1000 * extract(
-        epoch FROM nullif(@extschema@.idempotency_setting('idle_timeout'), 'off')::interval)), 0);
+        epoch FROM nullif(@extschema@.idempotency_setting('idle_timeout'::text), 'off')::interval)),
+        0);
     END IF;
     ignored := set_config('idle_in_transaction_session_timeout', idle_timeout, true);
   END IF;
@@ -3742,7 +3793,7 @@ BEGIN
     AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL
   THEN
     IF @extschema@.idempotency_wrote_only(
-      nullif(@extschema@.idempotency_setting('bookkeeping_tables'), ''))
+      nullif(@extschema@.idempotency_setting('bookkeeping_tables'::pg_catalog.text), ''))
     THEN
       RETURN false;
     END IF;
@@ -3803,7 +3854,9 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'the functions of pg_idempotency do not belong to '
         'the owner of the table idempotency_keys',
-      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+      HINT = 'Run migrations/migrate up as the owner of the functions, who must be a member of the '
+        'role that owns the table. If only the table belongs to a superuser, give it to the owner '
+        'of the functions instead.';
   END IF;
 
   -- With FORCE ROW LEVEL SECURITY, the policies apply to the owner too.
@@ -3873,7 +3926,8 @@ RETURNS integer
 LANGUAGE plpgsql
 AS $$
 BEGIN
-  RETURN ceil(extract(epoch FROM @extschema@.idempotency_setting('takeover_after')::interval));
+  RETURN ceil(
+    extract(epoch FROM @extschema@.idempotency_setting('takeover_after'::text)::interval));
 END
 $$;
 
@@ -3944,7 +3998,7 @@ AS $$
 DECLARE
   problem @extschema@.idempotency_http_response :=
     @extschema@.idempotency_problem('request_in_progress', request ->> 'correlation_id');
-  wait_timeout text := @extschema@.idempotency_setting('wait_timeout');
+  wait_timeout text := @extschema@.idempotency_setting('wait_timeout'::text);
   pace record := @extschema@.idempotency_pace_retry(
     began, wait_timeout::interval, @extschema@.idempotency_takeover_seconds());
   age_ms bigint := @extschema@.idempotency_age_of_slow_attempt(began);
@@ -3988,7 +4042,7 @@ DECLARE
     AND (is_success OR NOT is_secret)
     AND NOT response @> '{"incomplete": true}'
     AND coalesce(octet_length(body), length(binary_body), 0)
-      <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'));
+      <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text));
   has_mark boolean;
   verdict text;
   times jsonb;
@@ -4210,7 +4264,9 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'the functions of pg_idempotency do not belong to '
         'the owner of the table idempotency_keys',
-      HINT = 'Run migrations/migrate up as a superuser, or as a member of both roles.';
+      HINT = 'Run migrations/migrate up as the owner of the functions, who must be a member of the '
+        'role that owns the table. If only the table belongs to a superuser, give it to the owner '
+        'of the functions instead.';
   ELSIF row_security_active(keys) AND NOT (
     SELECT coalesce(bool_and(polpermissive) AND bool_or(
       condition = 'true' OR NOT needs_all_keys AND condition LIKE '%''app.principal''%'), false)
@@ -4299,7 +4355,7 @@ BEGIN
     WHEN 'validation_failed' THEN
       status := 400;
       title := 'Bad Request';
-      key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'));
+      key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'::text));
       detail := format('The header Idempotency-Key must be %s.',
         CASE key_format
           WHEN 'uuidv7' THEN 'one UUID of version 7'
@@ -4360,7 +4416,7 @@ BEGIN
       reason := 'one_time_secret';
       hint := 'create a new one';
     WHEN 'idempotency_key_reuse' THEN
-      status := @extschema@.idempotency_setting('reuse_status');
+      status := @extschema@.idempotency_setting('reuse_status'::text);
       title := CASE status WHEN 409 THEN 'Conflict' ELSE 'Unprocessable Content' END;
       detail := 'This Idempotency-Key belongs to another request. Use a new key for a new request.';
   END CASE;
@@ -4375,7 +4431,7 @@ BEGIN
   body := json_strip_nulls(row_to_json(p))
   FROM (
     SELECT
-      replace(@extschema@.idempotency_setting('error_url'), '{code}', code) AS type,
+      replace(@extschema@.idempotency_setting('error_url'::text), '{code}', code) AS type,
       title, status, detail, code, errors, reason, hint,
       nullif(correlation_id, '') AS correlation_id) AS p;
   RETURN (status, headers, body, NULL::bytea);
@@ -4476,7 +4532,7 @@ DECLARE
   without_secret @extschema@.idempotency_http_response := (
     claim.response_status,
     @extschema@.idempotency_headers(
-      claim.response_status, NULL, claim.resource_id, location, false),
+      claim.response_status::integer, NULL::jsonb, claim.resource_id, location, false),
     NULL,
     NULL);
 BEGIN
@@ -4632,12 +4688,15 @@ DECLARE
     SELECT format(', username => %L', CURRENT_USER)
     FROM pg_extension
     WHERE extname = 'pg_idempotency');
+  -- Whoever controls our schema decides what the job runs, so no hint schedules it for a superuser.
+  is_superuser boolean := (SELECT rolsuper FROM pg_roles WHERE rolname = CURRENT_USER);
+  cleaner name := left(current_database(), 55) || '_cleaner';
   seconds integer;
   schedule text;
   job bigint;
 BEGIN
   EXECUTE format(
-    'SELECT extract(epoch FROM %s.idempotency_setting(''cleanup_interval'')::interval)', home)
+    'SELECT extract(epoch FROM %s.idempotency_setting(''cleanup_interval''::text)::interval)', home)
   INTO seconds;
   schedule := CASE
     WHEN seconds < 60 AND has_seconds THEN seconds || ' seconds'
@@ -4657,8 +4716,20 @@ BEGIN
       ERRCODE = 'undefined_object',
       DETAIL = 'The scheduled cleanup is a job of pg_cron. '
         'CALL idempotency_cleanup() works without it. '
+        'The job logs in like a client, so give its role a password, and put that into the '
+        '.pgpass of the server''s system user: see docs/setup.md#delete-expired-keys. '
         'After you have scheduled a job, confirm its first run in cron.job_run_details.',
       HINT = CASE
+        WHEN cron_is_loaded AND is_superuser THEN format(
+          'Run this in the database %I: CREATE EXTENSION IF NOT EXISTS pg_cron; %s'
+            'GRANT idempotency_worker TO %3$I; GRANT CONNECT ON DATABASE %4$I TO %3$I; '
+            'SELECT cron.schedule_in_database(%5$L, %6$L, %7$L, %4$L, username => %3$L);',
+          cron_database,
+          CASE WHEN to_regrole(quote_ident(cleaner)) IS NULL
+            THEN format('CREATE ROLE %I LOGIN; ', cleaner)
+          END,
+          cleaner, current_database(), 'idempotency_cleanup ' || current_database(), schedule,
+          command)
         WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
         WHEN cron_is_loaded THEN format(
           '%s: SELECT cron.schedule_in_database(%L, %L, %L, %L%s);',
@@ -4670,8 +4741,7 @@ BEGIN
           for_role)
         ELSE format(
           'Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, '
-            'set cron.use_background_workers to on, restart the server, and run CREATE EXTENSION '
-            'pg_cron in the database postgres. Then call this function again.',
+            'and restart the server. Then call this function again.',
           current_setting('server_version_num')::integer / 10000)
       END;
   END IF;
@@ -4697,7 +4767,7 @@ BEGIN
 
   -- An ordinary role can read neither pg_cron's settings nor pg_hba.conf, so only a run can tell.
   RAISE NOTICE 'the cleanup is scheduled, but only a run shows whether its job can log in' USING
-    DETAIL = format('Unless cron.use_background_workers is on, pg_cron connects as %I, '
+    DETAIL = format('By default, pg_cron connects as %I, '
       'and has no password but those in the .pgpass of the server''s system user.', CURRENT_USER),
     HINT = format('In %s seconds, look for "succeeded": SELECT status, return_message '
       'FROM cron.job_run_details WHERE jobid = %s ORDER BY runid DESC LIMIT 5;', seconds, job);
@@ -5069,7 +5139,7 @@ BEGIN
   EXECUTE format('SELECT %s.idempotency_state_of_attempt($1, $2, $3, $4)',
     (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
   INTO state
-  USING holder.response_status, holder.response_body, holder.created_at,
+  USING holder.response_status::integer, holder.response_body, holder.created_at,
     clock_timestamp() - make_interval(secs => takeover_seconds);
 
   IF holder.response_status = 101 THEN
@@ -5196,8 +5266,8 @@ DECLARE
   is_ours boolean;
 BEGIN
   EXECUTE format($query$
-    SELECT coalesce($1, %1$s.idempotency_setting('key_ttl')),
-      %1$s.idempotency_setting('unknown_outcome_ttl')$query$, home)
+    SELECT coalesce($1, %1$s.idempotency_setting('key_ttl'::text)),
+      %1$s.idempotency_setting('unknown_outcome_ttl'::text)$query$, home)
   INTO ttl, unknown_outcome_ttl
   USING claim ->> 'ttl';
   expiry := (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC';
@@ -5573,7 +5643,7 @@ DECLARE
 BEGIN
   -- A service may use another key_format than this session, so we read the keys in the format text,
   -- which accepts every key.
-  EXECUTE format('SELECT %s.idempotency_setting(''key_format'')', home) INTO key_format;
+  EXECUTE format('SELECT %s.idempotency_setting(''key_format''::text)', home) INTO key_format;
   PERFORM set_config('idempotency.key_format', 'text', true);
   EXECUTE format('SELECT ARRAY(SELECT %s.idempotency_key_of_header(unnest($1)))', home)
   INTO given
@@ -5591,7 +5661,8 @@ BEGIN
   EXECUTE format($query$
     SELECT array_agg(
       overlay(overlay(hash::text PLACING left(key, 15) FROM 1) PLACING substr(key, 20, 1) FROM 20))
-    FROM unnest($1) AS id, unnest($2) AS key, %s.idempotency_key('guest', id, key) AS hash$query$,
+    FROM unnest($1) AS id, unnest($2) AS key,
+      %s.idempotency_key(VARIADIC ARRAY['guest', id, key]) AS hash$query$,
     home)
   INTO stored
   USING ARRAY[guest, encode(sha256(convert_to(guest, 'UTF8')), 'hex')], given::text[];
@@ -5693,7 +5764,8 @@ BEGIN
         WHERE substr(action, place, 1) = ' '
       )
       SELECT array_agg(request) AS requests,
-        array_agg(%s.idempotency_key($1::text, request::text, 'step ' || name)) AS keys
+        array_agg(%s.idempotency_key(VARIADIC ARRAY[$1::text, request::text, 'step ' || name]))
+          AS keys
       FROM unnest($2) AS request, step$query$, home)
     INTO candidates
     USING principal, requests, actions;
@@ -6619,8 +6691,9 @@ BEGIN
   is_settled := (held.state = 'settled' AND held.created_at = created_at) IS TRUE;
   IF is_settled THEN
     EXECUTE format($query$
-      SELECT %1$s.idempotency_setting('key_ttl'),
-        greatest($1, clock_timestamp() + %1$s.idempotency_setting('unknown_outcome_ttl')::interval)
+      SELECT %1$s.idempotency_setting('key_ttl'::text),
+        greatest($1,
+          clock_timestamp() + %1$s.idempotency_setting('unknown_outcome_ttl'::text)::interval)
       $query$, home)
     INTO ttl, keep_until
     USING held.expires_at;
@@ -6934,6 +7007,8 @@ BEGIN
   -- IF NOT EXISTS would need the privilege to create the schema even if the schema exists.
   IF to_regnamespace(home) IS NULL THEN
     EXECUTE format('CREATE SCHEMA %s', home);
+    -- A handler may switch to any role, and that role then calls idempotency_mark.
+    EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
   END IF;
 END
 $$;
@@ -7306,7 +7381,14 @@ BEGIN
   EXCEPTION WHEN insufficient_privilege THEN
     RAISE WARNING 'the functions do not belong to the owner of the table idempotency_keys'
       USING DETAIL = SQLERRM || '.',
-      HINT = 'The cleanup needs that. Run migrations/migrate up as a superuser.';
+      HINT = format('The cleanup needs that. Let an administrator run: %s Then run '
+        'migrations/migrate up again as %I.',
+        CASE WHEN (SELECT rolsuper FROM pg_roles WHERE oid = owner)
+          THEN format('ALTER TABLE %s.idempotency_keys OWNER TO %I;', home, CURRENT_USER)
+          ELSE format('GRANT %1$s TO %2$I; GRANT CREATE ON SCHEMA %3$s TO %1$s;',
+            owner, CURRENT_USER, home)
+        END,
+        CURRENT_USER);
   END;
 END
 $$;
