@@ -23,10 +23,10 @@ for database in postgres app apart managed; do
     SELECT '00000000-0000-7000-8000-000000000001', gen_random_uuid(), 'orders.create', sha256('x'), now() + n * interval '1 hour'
     FROM generate_series(-10, 10) AS n WHERE n <> 0"
 done
-sql postgres 'CREATE ROLE worker LOGIN IN ROLE idempotency_worker'
+sql postgres 'CREATE ROLE worker LOGIN IN ROLE idempotency_worker' 'CREATE ROLE monitor LOGIN IN ROLE idempotency_worker, pg_read_all_settings'
 
 # pg_cron is loaded, and lives in the database postgres.
-test_that before_create_extension_the_hint_is_to_type_it refuses 'HINT:  CREATE EXTENSION pg_cron;' "$worker" 'SELECT idempotency_schedule_cleanup()'
+test_that before_create_extension_the_hint_is_to_type_it refuses 'HINT:  CREATE EXTENSION pg_cron;' 'dbname=postgres user=monitor' 'SELECT idempotency_schedule_cleanup()'
 test_that it_is_an_undefined_object refuses 'ERROR:  42704' postgres 'SELECT idempotency_schedule_cleanup()'
 sql postgres 'CREATE EXTENSION pg_cron'
 elsewhere=$(sql app "SET idempotency.cleanup_interval = '1min'; SELECT idempotency_schedule_cleanup()" 2>&1 |

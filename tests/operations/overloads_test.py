@@ -1,0 +1,112 @@
+"""A role that may create objects in our schema cannot capture a call between our routines.
+
+PostgreSQL prefers an overload to our routine unless the arguments have exactly the declared types.
+Only the server knows those types, above all in a call from a string or from C++. So log_calls.cpp
+watches the parser during migrate and the SQL tests, and the catalog says what it must have seen.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import psycopg
+import pytest
+from database_test import ROOT, run
+
+# Files of tests/regress/sql. Add one if a new call is not reached.
+WORKLOAD = """request responses protocol users steps drafts own_commits end_decision
+    old_attempt mark_first redirects placeholder_keys lost_mark lookup resolve settle bookkeeping
+    deleted_principal erase cookies deferred late_retries effects find settings fingerprint
+    arguments privileges""".split()
+# What only slow files of that folder reach.
+MORE_WORK = b"""
+    SELECT idempotency_fingerprint('POST', '/', '[1.5e30, {"a": [1]}]');
+    SELECT open(9001), close('{"status": 201, "headers": {"ETag": "a"}}', '[1e100]');
+    SELECT start(9002), finish(9002), start(9002), refuse(9003, 400);
+    CALL idempotency_cleanup();"""
+# A call in a routine's source, up to the first character that format() or quoting may change.
+CALL = r"\.(idempotency_\w+\([^\n()%']*)"
+# These routines only mention the others: in a signature, a hint or a statement that they return.
+MENTIONS = {
+    "idempotency_install_grants: idempotency_objects(",
+    "idempotency_read_setting: idempotency_configure(",
+    "idempotency_schedule_cleanup: idempotency_cleanup(NULL::integer",
+    "idempotency_check_statement: idempotency_check_deferred(boolean",
+    "idempotency_check_statement: idempotency_check_by_name(boolean",
+    "idempotency_check_statement: idempotency_check_deferred(",
+}
+
+
+class Observed(NamedTuple):
+    conninfo: str
+    log: str
+
+
+def build_module(folder: str) -> str:
+    headers = run(os.environ.get("PG_CONFIG", "pg_config"), "--includedir-server").decode().strip()
+    options = ["-std=c++20", "-shared", "-fPIC", "-isystem", headers]
+    options += ["-idirafter", "extension/pg/fallback"]
+    if sys.platform == "darwin":
+        options += ["-undefined", "dynamic_lookup"]
+    module = f"{folder}/log_calls.so"
+    run(os.environ.get("CXX", "c++"), *options, "-o", module, "tests/operations/log_calls.cpp")
+    return module
+
+
+def run_workload(conninfo: str, installation: str) -> None:
+    run("migrations/migrate", installation, conninfo, "--schema", "ours")
+    psql = ["psql", "-Xq", f"{conninfo} options=-csearch_path=public,ours"]
+    run(*psql, "--file", "tests/regress/helpers.sql")
+    for name in WORKLOAD:
+        run(*psql, "--file", ROOT / f"tests/regress/sql/{name}.sql")
+    run(*psql, stdin=MORE_WORK)
+    if installation == "extension":
+        run("migrations/migrate", "up", conninfo, "migrations/partitioned")
+        run(
+            *psql,
+            "-c",
+            "SET idempotency.partition_interval = '7d'",
+            "-c",
+            "CALL idempotency_cleanup()",
+        )
+
+
+@pytest.fixture(scope="module", params=["extension", "portable"])
+def observed(request: pytest.FixtureRequest) -> Iterator[Observed]:
+    with tempfile.TemporaryDirectory() as folder:
+        os.chmod(folder, 0o755)
+        preload = f"shared_preload_libraries={build_module(folder)}"
+        started = run("tests/support/cluster.sh", "start", f"{folder}/c", "-c", preload)
+        conninfo = started.decode().strip()
+        try:
+            run_workload(conninfo, request.param)
+            yield Observed(conninfo, Path(folder, "c/log").read_text(errors="replace"))
+        finally:
+            run("tests/support/cluster.sh", "stop", f"{folder}/c")
+
+
+def test_each_call_has_the_exact_argument_types(observed: Observed) -> None:
+    inexact = sorted(set(re.findall(r"LOG:  (inexact argument .*)", observed.log)))
+    assert not inexact, "\n".join(inexact)
+
+
+def test_each_call_in_the_catalog_was_checked(observed: Observed) -> None:
+    with psycopg.connect(observed.conninfo) as session:
+        routines = session.execute(
+            "SELECT proname, prosrc FROM pg_proc WHERE pronamespace = 'ours'::regnamespace"
+        ).fetchall()
+    seen = set(re.findall(f"LOG:  call: ours{CALL}", observed.log))
+    missed = [
+        f"{caller}: {call}"
+        for caller, source in routines
+        for call in re.findall(CALL, source)
+        if not any(logged.startswith(call) for logged in seen)
+    ]
+    assert seen
+    assert set(missed) <= MENTIONS, "\n".join(set(missed) - MENTIONS)
