@@ -127,12 +127,7 @@ def job_on_a_managed_server(shop: Shop) -> None:
     install_sql_only(shop)
     shop.shell(SUPERUSER, example("setup-cron-load"))
     save_password_on_server(shop, "shop_owner")  # the provider lets jobs log in
-    grants = """
-        CREATE EXTENSION pg_cron;
-        GRANT USAGE ON SCHEMA cron TO shop_owner;
-        GRANT EXECUTE ON FUNCTION cron.schedule_in_database TO shop_owner;
-        GRANT idempotency_worker TO shop_owner"""
-    shop.psql(SUPERUSER, grants, "postgres")
+    shop.psql(SUPERUSER, "CREATE EXTENSION pg_cron; " + example("cron-managed"), "postgres")
     [statement] = re.findall(r"SELECT cron[^;]+", example("setup-cron"))
     shop.psql("shop_owner", statement.replace(", 'shop_cleaner'", ""), "postgres")
     assert_that_the_job_cleans_up(shop)

@@ -47,7 +47,8 @@ def install(how: str, role: str = "admin", schema: str = "public", database: str
 def problems(check: str = "", conninfo: str = login()) -> list[Finding]:
     command = [f"{BUILD}/idempotency-doctor", "--json", "--conninfo", conninfo]
     command += [f"--skip={other}" for other in CHECKS if check not in ("", other)]
-    findings = json.loads(subprocess.run(command, stdout=subprocess.PIPE).stdout)["findings"]
+    report = subprocess.run(command, stdout=subprocess.PIPE, timeout=120).stdout
+    findings = json.loads(report)["findings"]
     assert findings
     return [one for one in findings if one["status"] != "ok"]
 
@@ -160,6 +161,18 @@ def test_only_the_service_of_another_database_is_locked_out() -> None:
         psql("SELECT", role)
     with pytest.raises(subprocess.CalledProcessError):
         psql("SELECT", "blog_app")
+
+
+def test_remedies_for_two_databases_name_a_login_of_unknown_use_and_keep_it() -> None:
+    in_postgres("CREATE DATABASE blog")
+    for name in ("shop", "blog"):
+        install("up", schema="idempotency", database=name)
+        psql(f"CREATE TABLE orders (); GRANT ALL ON orders TO {name}_app", database=name)
+    for name in ("shop", "blog"):
+        [warning] = problems("grants", login(database=name))
+        assert any(re.match("-- .*: cleaner$", line) for line in warning["remedy"])
+        psql("\n".join(warning["remedy"]))
+        psql("SELECT", "cleaner", name)
 
 
 @pytest.mark.parametrize("exposed", ["schema", "procedure"])
@@ -276,6 +289,32 @@ def test_functions_of_another_role_run_as_that_role(statement: str, error: str) 
     )
     for check in ("settings", "bookkeeping"):
         assert error in problems(check)[0]["found"]
+    psql("ALTER DATABASE shop SET role = shop_owner", "shop_owner")
+    assert error in problems("settings")[0]["found"]
+
+
+def test_table_of_another_role_is_read_as_that_role_after_a_switch() -> None:
+    install("portable", "shop_owner")
+    psql(
+        """CREATE FUNCTION is_safe() RETURNS boolean IMMUTABLE LANGUAGE plpgsql
+        AS $$BEGIN ASSERT CURRENT_USER <> 'admin'; RETURN true; END$$""",
+        "shop_owner",
+    )
+    install("extension")
+    psql("CREATE INDEX ON idempotency_keys (key) WHERE is_safe()", "shop_owner")
+    schedule("cleaner")
+    assert problems() == []
+
+
+def test_doctor_does_not_wait_for_a_synchronous_standby() -> None:
+    install("portable", "shop_owner")
+    psql("ALTER SYSTEM SET synchronous_standby_names = absent")
+    try:
+        restart()
+        assert problems("expired") == []
+    finally:
+        psql("ALTER SYSTEM RESET ALL")
+        restart()
 
 
 def test_forced_policies_do_not_hide_expired_keys_from_a_superuser() -> None:
