@@ -7,14 +7,16 @@
 #   run.sh address,undefined  under these sanitizers
 #   run.sh thread
 #   run.sh failover [RULE...] only the rules about failovers
+#   run.sh slow [RULE...]     only the rules about a slow server
 . "$(dirname "$0")/../support/lib.sh"
+. tests/conformance/slow_server.sh
 . tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
 
 case $mode in
   extension) chosen='not (cut_at and not success)' ;;
-  failover) ;;
+  failover | slow) ;;
   portable) installation=portable programs=2000 chosen='not the_extension' ;;
   address,undefined | thread)
     build=$build/libpqxx-${mode%,*}
@@ -26,7 +28,7 @@ case $mode in
     echo 'called_from_lib:libcpp-httplib.so' >"$work/suppressions"
     export TSAN_OPTIONS=halt_on_error=1:suppressions=$work/suppressions
     ;;
-  *) sed -n '5,9s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+  *) sed -n '5,10s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
 # The service is linked with one copy of the data layer. The other one shares no variable with it, like a plugin.
@@ -35,6 +37,12 @@ g++ "${flags[@]}" -shared "$work/data_layer.o" -o "$work/linked.so"
 echo '{ global: write_with_*; local: *; };' >"$work/exports"
 g++ "${flags[@]}" -shared "$work/data_layer.o" -o "$work/plugin.so" -Wl,--version-script="$work/exports" -L"$build" -lidempotency_protocol
 compile_with_libpqxx "$here/service.cpp" "$work/service" "${flags[@]}" -Wl,--no-as-needed,"$work/linked.so"
+
+if [ "$mode" = slow ]; then
+  start_slow_rules libpqxx "${@:2}" -- "$work/service" ''
+  finish_slow_rules
+  exit 0
+fi
 
 start_server -c deadlock_timeout=50ms
 sql postgres 'CREATE ROLE service LOGIN' 'CREATE ROLE conformance_visitor ROLE service'

@@ -155,6 +155,9 @@ start_protocol_proxy() {
 start_protocol_server() { # DATABASE extension|portable
   start_server -c deadlock_timeout=50ms
   start_protocol_proxy
+  new_protocol_database "$@"
+}
+new_protocol_database() { # DATABASE extension|portable
   new_database "$1"
   migrations/migrate "${2/extension/up}" "dbname=$1" >/dev/null
   sql "$1" 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service' \

@@ -2,7 +2,7 @@
 # Runs the conformance program against the services of Node, Python, Rails, Go and Java. Prints a line per test.
 # Called by tests/run.sh and client/node/test/versions.sh.
 #
-#   run.sh [--failover] SERVICE[,SERVICE...] [TEST...]    services.sh has the names, and the option chooses the rules about failovers
+#   run.sh [--failover|--slow-server] SERVICE[,SERVICE...] [TEST...]    services.sh has the names, and an option chooses those rules
 #
 # INSTALLATION=portable uses the SQL-only installation, and POOLER=pgbouncer connects through PgBouncer.
 # INSTALLATION=1.6 uses the SQL-only installation of that release, after tests/released/unpack.sh.
@@ -12,9 +12,10 @@
 # statement, use MONITORING=sqlcommenter in Node, and opentelemetry with SQL_COMMENTS=1 in Python.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/conformance/apps/services.sh
+. tests/conformance/slow_server.sh
 export PYTHONDONTWRITEBYTECODE=1
 rules=usual
-[ "${1:-}" != --failover ] || { rules=failover && shift; }
+case ${1:-} in --failover | --slow-server) rules=${1#--} && shift ;; esac
 [ $# != 0 ] || { sed -n '5s/^#   /usage: /p' "$apps/run.sh" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
 
 language_of() { # SERVICE
@@ -133,6 +134,9 @@ for name in ${1//,/ }; do
   if [ "$rules" = failover ]; then
     check_failovers test "${library%_jetty}" "${@:2}" -- "${behind_proxy[@]}" "${service[@]}"
     continue
+  elif [ "$rules" = slow-server ]; then
+    SERVICE=$name start_slow_rules "${library%_jetty}" "${@:2}" -- "${service[@]}"
+    continue
   fi
   start_service
   tests/conformance/protocol/check.py "$url" dbname=test --service "${library%_jetty}" --log "$work/server" "${@:2}" |
@@ -140,3 +144,4 @@ for name in ${1//,/ }; do
   [ $# != 1 ] || test_what_no_client_sees "$name"
   stop_service "$server" 2>/dev/null
 done
+finish_slow_rules

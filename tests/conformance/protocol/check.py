@@ -23,7 +23,9 @@ PARTS = ["log", "opening", "guests", "requests", "closing", "transaction", "erro
 PARTS += ["steps", "savepoints", "own_commits", "mark", "bookkeeping", "listed", "messages"]
 PARTS += ["prepared_session", "deleted_user", "key_format", "idle_timeout", "time_limits"]
 PARTS += ["thrown", "old_attempt", "slow_attempt", "lost_mark", "events", "lost_key", "native"]
-PARTS += ["failover"]
+PARTS += ["failover", "slow_server"]
+# The rules with one of these features have a run of their own, which this option selects.
+OWN_RUNS = {"failover": "--failover", "slow_server": "--slow-server"}
 
 
 def http_url(text: str) -> urllib.parse.SplitResult:
@@ -102,6 +104,14 @@ def make_parser() -> argparse.ArgumentParser:
         help="run the rules about failovers in place of the others, with proxy.py on this port",
     )
     parser.add_argument(
+        "--slow-server",
+        action="store_true",
+        help="run the rules about a slow server in place of the others. They stall the whole server",
+    )
+    parser.add_argument(
+        "--list", action="store_true", help="print the rules that would run, and connect to nothing"
+    )
+    parser.add_argument(
         "--timeout", type=seconds, default=30, help="seconds to wait for an event (default: 30)"
     )
     return parser
@@ -156,13 +166,15 @@ def main() -> int:
         importlib.import_module(f"rules.{part}")
     parser = make_parser()
     arguments = parser.parse_intermixed_args()
+    runs = {feature for feature in OWN_RUNS if getattr(arguments, feature)}
     for name in arguments.tests:
         if name not in RULES:
             parser.error(f"there is no test {name}. A run without names prints all of them.")
-        if ("failover" in RULES[name].needs) != bool(arguments.failover):
-            parser.error(
-                f"{name} runs only {'without' if arguments.failover else 'with'} --failover"
-            )
+        for feature, option in OWN_RUNS.items():
+            if (feature in RULES[name].needs) != (feature in runs):
+                parser.error(
+                    f"{name} runs only {'without' if feature in runs else 'with'} {option}"
+                )
     try:
         reasons = not_offered_by(arguments)
     except ValueError as error:
@@ -171,6 +183,11 @@ def main() -> int:
         parser.error("--failover needs --log")
     if arguments.log is None:
         reasons |= {name: "needs --log" for name, rule in RULES.items() if "log" in rule.needs}
+    names = arguments.tests or sorted(RULES, key=lambda name: "log" not in RULES[name].needs)
+    names = [name for name in names if RULES[name].needs & set(OWN_RUNS) == runs]
+    if arguments.list:
+        print(*(name for name in names if name not in reasons), sep="\n")
+        return 0
     urls, conninfo = [arguments.url, *arguments.also], arguments.conninfo
     if len({url.path.rstrip("/") for url in urls}) > 1:
         parser.error("all URLs need the same path, because it is part of the fingerprint")
@@ -189,10 +206,6 @@ def main() -> int:
     target.proxy_port = arguments.failover
 
     results = []
-    names = arguments.tests or sorted(RULES, key=lambda name: "log" not in RULES[name].needs)
-    names = [
-        name for name in names if ("failover" in RULES[name].needs) == bool(arguments.failover)
-    ]
     for name in names:
         if name in reasons:
             print(f"# not offered: {name} ({reasons[name]})")

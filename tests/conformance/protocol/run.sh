@@ -5,14 +5,16 @@
 #   run.sh                              all tests with the SQL-only installation, and with the extension too if COMBINATIONS=all
 #   run.sh extension|portable [TEST...] these tests with one installation
 #   run.sh failover [TEST...]           the rules about failovers
+#   run.sh slow [TEST...]               the rules about a slow server
 #   run.sh faults [TEST...]             plants faults in the library, which the tests have to find
 . "$(dirname "$0")/../../support/lib.sh"
+. tests/conformance/slow_server.sh
 here=tests/conformance/protocol
 export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
 
 case ${1:-default} in
-  default | extension | portable | failover | faults) ;;
-  *) sed -n '5,8s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+  default | extension | portable | failover | slow | faults) ;;
+  *) sed -n '5,9s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
 start_server -c deadlock_timeout=50ms
@@ -47,6 +49,10 @@ check_with_a_slow_first_write() { # TEST: as on a slow machine
   sql portable 'DROP TRIGGER slow ON conformance.effects' 'DROP SEQUENCE conformance.writes'
   return "$status"
 }
+all_fail_with_a_deadline() { # RULE...: of those about a slow server
+  LIBRARY_TIMEOUT=2 "$here/run.sh" slow "$@" | tee "$work/with_deadline" || true
+  [ "$(grep -cE '^  Failure: (backends|open cases)' "$work/with_deadline")" = $# ]
+}
 # Prints each line that starts the program without --service, or with features of its own choice.
 calls_past_the_list() { # FOLDER...
   grep --recursive --line-number --extended-regexp --include='*.sh' --exclude-dir={protocol,released,node_modules} \
@@ -57,6 +63,12 @@ case ${1:-default} in
   failover)
     prepare extension
     check_failovers extension reference "${@:2}" -- "$here/reference/service.py" "$proxied"
+    ;;
+  slow)
+    start_slow_rules reference "${@:2}" -- "$here/reference/service.py" ''
+    [ $# != 1 ] || test_that 'the rules find a deadline on commits' all_fail_with_a_deadline \
+      {,own_}stalled_standby_is_waited_for own_locked_keys_{pile_up_no_backends,leave_no_open_case}
+    finish_slow_rules
     ;;
   faults)
     prepare extension

@@ -6,18 +6,20 @@
 #   run.sh protocol [TEST...]  tests of the conformance program
 #   run.sh once [TEST...]      those for AtMostOnce, on a Pool and with a function that runs a statement
 #   run.sh failover [TEST...]  those about failovers, for Stage and for AtMostOnce on a Pool
+#   run.sh slow [TEST...]      those about a slow server, for the same two
 #   run.sh random [FIRST LAST] the random handlers with these seeds
 #   run.sh sanitizers          builds the service with each sanitizer, and runs all tests and 1000 random handlers
 #
 # With INSTALLATION=portable, the database has the SQL-only installation.
 . "$(dirname "$0")/../../support/lib.sh"
+. tests/conformance/slow_server.sh
 here=tests/conformance/stage
 protocol=tests/conformance/protocol
 export PYTHONPATH=tests/vectors:$protocol PYTHONDONTWRITEBYTECODE=1
 
 case ${1:-both} in
-  both | protocol | once | failover | random | sanitizers) ;;
-  *) sed -n '5,10s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+  both | protocol | once | failover | slow | random | sanitizers) ;;
+  *) sed -n '5,11s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
 start_protocol_server stage "${INSTALLATION:-extension}"
@@ -47,6 +49,10 @@ case ${1:-both} in
     for name in stage at_most_once; do
       check_failovers stage "$name" "${@:2}" -- env PGPASSFILE="$work/passwords" "$service" "$proxied user=service dbname=stage"
     done
+    ;;
+  slow)
+    for name in stage at_most_once; do start_slow_rules "$name" "${@:2}" -- "$service" ''; done
+    finish_slow_rules
     ;;
   random) with_service "$service" '' random_handlers "${@:2}" ;;
   both)

@@ -11,19 +11,26 @@ from typing import Any
 
 import psycopg
 
+DEFAULT_TIMEOUT = 60
 DISCARDS_PER_SECOND = 5
 
 
 class Guard:
     """Watches the statements of the library, and none of the handler."""
 
-    def __init__(self, timeout: float) -> None:
-        self._timeout = timeout
+    def __init__(self, timeout: float | None) -> None:
+        self._timeout = timeout or DEFAULT_TIMEOUT
+        self._limits_commits = timeout is not None
         self._discarded_at = collections.deque([-1.0] * DISCARDS_PER_SECOND, DISCARDS_PER_SECOND)
 
     @contextlib.contextmanager
-    def deadline(self, connection: psycopg.Connection[Any], may_wait: float = 0) -> Iterator[None]:
+    def deadline(
+        self, connection: psycopg.Connection[Any], may_wait: float = 0, commits: bool = False
+    ) -> Iterator[None]:
         """After the deadline, the statement fails as it would on any lost connection."""
+        if commits and not self._limits_commits:  # it may be waiting for a standby
+            yield
+            return
         with socket.socket(fileno=os.dup(connection.fileno())) as wire:
             timer = threading.Timer(self._timeout + may_wait, _destroy, [wire])
             timer.start()

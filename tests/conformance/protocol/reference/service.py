@@ -201,7 +201,7 @@ def main() -> None:
     conninfo = parser.parse_args().conninfo
     if seconds := int(os.environ.get("APPLICATION_TIMEOUT", 0)):
         conninfo += f" keepalives_idle=1 keepalives_interval=1 tcp_user_timeout={1000 * seconds}"
-    timeout = int(os.environ.get("LIBRARY_TIMEOUT", 60))
+    timeout = int(os.environ.get("LIBRARY_TIMEOUT", 0)) or None
     library = Library(Store(conninfo, pool_size=4, timeout=timeout))
     with Server(("127.0.0.1", 0), Exchange) as server:
         server.library = library

@@ -63,7 +63,7 @@ def rolling_back(connection: Connection) -> Iterator[Connection]:
 
 
 class Store:
-    def __init__(self, conninfo: str, pool_size: int, timeout: float) -> None:
+    def __init__(self, conninfo: str, pool_size: int, timeout: float | None) -> None:
         self.guard = Guard(timeout)
         self.password: str | None = None
         self._conninfo = conninfo
@@ -130,7 +130,9 @@ class Store:
     def _call(
         self, connection: Connection, call: str, arguments: list[Any], may_wait: float = 0
     ) -> Reply:
-        with self.guard.deadline(connection, may_wait), self.guard.discarding_read_only(connection):
+        commits = connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE
+        deadline = self.guard.deadline(connection, may_wait, commits)
+        with deadline, self.guard.discarding_read_only(connection):
             return Reply(*connection.execute(call, arguments).fetchall()[0])
 
     def open(self, connection: Connection, request: Members, previous: Members | None) -> Reply:

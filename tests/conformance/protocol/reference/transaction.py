@@ -89,7 +89,7 @@ class KeyedTransaction:
 
             outcome = Outcome(closed, session.hooks)
             try:
-                with self._store.guard.deadline(connection):
+                with self._store.guard.deadline(connection, commits=True):
                     commit(connection)
             except psycopg.OperationalError:
                 self._previous, self._in_doubt = session.claim, outcome

@@ -11,7 +11,7 @@ RouteTest = Callable[[Trial, str], None]
 FEATURES = """catch causes command_tags correlation_id create_principal deadlines derived_keys
     failover form_keys guests has_effect hooks ignored_fields location log older_fingerprints
     one_transaction optional_key proxy queries required_key resource_id second_attempt secrets
-    sessions steps tenant transactions ttl uploads watching""".split()
+    sessions slow_server steps tenant transactions ttl uploads watching""".split()
 # These came with version 1.4 or later. A service that was written before does not offer them.
 FEATURES_ON_REQUEST = """added_ignored_fields bookkeeping early_connection early_transaction
     empty_keys empty_users events grants idle_timeout key_format late_users late_work logged_cases
