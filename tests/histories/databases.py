@@ -124,13 +124,20 @@ class Replicated(Database):
         yield
         cluster("stop", str(old))
 
+    def promote_stalled_standby(self, seconds: float) -> None:
+        """Commits wait for the standby in vain, and are then lost. No client may hear of them."""
+        self._let_standby_catch_up()
+        self._disconnect_standby()
+        while not self.execute(f"SELECT count(*) FROM {OTHER_SESSIONS} AND wait_event = 'SyncRep'"):
+            time.sleep(0.01)
+        time.sleep(seconds)
+        self._replace_primary()
+
     def cut_off_standby(self) -> None:
         """From here on, commits do not wait for the standby, and never reach it."""
         self._let_standby_catch_up()
         self.execute("ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
-        self._on_standby("ALTER SYSTEM RESET primary_conninfo", "SELECT pg_reload_conf()")
-        while self.execute("SELECT count(*) FROM pg_stat_replication"):
-            time.sleep(0.01)
+        self._disconnect_standby()
 
     def promote_lagging_standby(self) -> None:
         """The old primary stops last, so a handler that fails there finds the new one at once."""
@@ -138,6 +145,11 @@ class Replicated(Database):
         self._promote_standby()
         self._lead_clients_to_standby()
         cluster("stop", str(old))
+
+    def _disconnect_standby(self) -> None:
+        self._on_standby("ALTER SYSTEM RESET primary_conninfo", "SELECT pg_reload_conf()")
+        while self.execute("SELECT count(*) FROM pg_stat_replication"):
+            time.sleep(0.01)
 
     def _replace_primary(self) -> None:
         cluster("stop", str((self.folder / "db").resolve()))

@@ -39,6 +39,7 @@ from judge import RECOVERY_SECONDS, SUCCESSES_IN_A_ROW
 from operators import Operator
 
 CLIENTS = 12
+LONGEST_STALL = 80  # seconds, which outlast each library's default deadline
 PATH = "/api/v1/orders"
 # Most handlers succeed. The others take some time, refuse or fail after their write, or have a
 # conflict that will pass.
@@ -480,6 +481,10 @@ def main() -> None:
         if operator:
             operator.stop_after_each_case()
             faults.update(operator.played)
+        if isinstance(database, Replicated):
+            database.promote_stalled_standby(min(arguments.seconds, LONGEST_STALL))
+            faults.update(["stalled standbys"])
+            recorder.wait_for(100)
         if arguments.proxy and isinstance(database, Replicated):
             fail_over_without_reset(recorder, database, services, arguments.proxy)
             faults.update(["silent primaries", "read-only primaries"])
