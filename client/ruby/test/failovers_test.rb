@@ -103,6 +103,19 @@ class FailoversTest < OwnCommitsCase
     end
   end
 
+  def test_a_close_gives_up_a_lock_before_its_deadline
+    with_database do
+      OBSERVER.exec('BEGIN')
+      assert_equal 201, own(app: impatient(atomic: false)) {
+        add('a') && PgIdempotency::Current.with(nil) { OBSERVER.exec('LOCK idempotency_keys') }
+      }.status
+    ensure
+      OBSERVER.exec('ROLLBACK')
+    end
+    refute_includes log, 'did not reply'
+    assert_equal :replayed, retried
+  end
+
   def test_the_timeout_has_to_be_a_positive_number
     [0, -1, nil, '5'].each do |seconds|
       assert_raises(ArgumentError) { rack_app(database_timeout: seconds) }

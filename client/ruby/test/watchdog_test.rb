@@ -27,6 +27,17 @@ class WatchdogTest < Minitest::Test
     assert_predicate Process.wait2(child).last, :success?
   end
 
+  def test_a_block_may_finish_after_the_process_was_frozen
+    child = fork do
+      @watchdog.watch(1, -> { exit!(false) }) { Process.kill(:STOP, Process.pid) && sleep(0.05) }
+      exit!(true)
+    end
+    Process.wait(child, Process::WUNTRACED)
+    sleep(2.5)
+    Process.kill(:CONT, child)
+    assert_predicate Process.wait2(child).last, :success?
+  end
+
   private
 
   def ringing_thread

@@ -9,24 +9,36 @@ class PgIdempotency
     NO_REPLY = 'PostgreSQL did not reply within %g seconds, so the gem has closed the ' \
                'connection. If PostgreSQL was only slow, raise the option database_timeout.'.freeze
     LOST = 'The connection to PostgreSQL was lost during a statement of the gem.'.freeze
+    DEFAULT_SECONDS = 60.0
     WATCHDOG = Watchdog.new
 
     attr_reader :seconds
 
-    # The block runs after each missed deadline.
+    # How many statements have missed this deadline.
+    attr_reader :misses
+
+    # seconds is nil unless the application has chosen it. The block runs after each miss.
     def initialize(seconds, log, &on_miss)
-      @seconds = seconds
+      @seconds = seconds || DEFAULT_SECONDS
+      @limits_commits = !seconds.nil? && seconds.finite?
+      @misses = 0
       @log = log
       @on_miss = on_miss
     end
 
+    # A commit can wait for a synchronous standby, and its backend stays if we give up. So only TCP
+    # or the application's own timeout ends that wait.
+    def limits_commits? = @limits_commits
+
     # The block sends statements on raw, a PG::Connection. They get key_wait further seconds.
-    def enforce(raw, key_wait: 0, &statements)
+    def enforce(raw, key_wait: 0, commits: false, &statements)
       limit = @seconds + key_wait
       return yield if lost?(raw) || limit.infinite?
 
       is_missed = false
       begin
+        return yield if commits && !limits_commits?
+
         WATCHDOG.watch(limit, -> { is_missed = shut_down(raw) }, &statements)
       ensure
         if is_missed then after_miss(raw, limit)
@@ -52,6 +64,7 @@ class PgIdempotency
     end
 
     def after_miss(raw, limit)
+      @misses += 1
       @log.error(format(NO_REPLY, limit))
       notice_shutdown(raw)
       @on_miss.call

@@ -84,10 +84,10 @@ class PgIdempotency
 
     # The block sends statements of our own. They get no deadline if they first have to wait for a
     # running statement of the handler.
-    def with_deadline(key_wait: 0, &statements)
+    def with_deadline(key_wait: 0, commits: false, &statements)
       return yield if @deadline.nil? || busy?
 
-      @deadline.enforce(@raw, key_wait: key_wait, &statements)
+      @deadline.enforce(@raw, key_wait: key_wait, commits: commits, &statements)
     end
 
     def guard = @raw.idempotency
@@ -135,7 +135,7 @@ class PgIdempotency
     def quote_name(name) = @raw.quote_ident(name)
 
     # Sends statements without parameters as one text.
-    def run(*texts) = with_deadline { run_for_handler(*texts) }
+    def run(*texts) = with_deadline(commits: texts.last == 'COMMIT') { run_for_handler(*texts) }
 
     # Like run, but without a deadline, because the statements do the handler's work, such as its
     # deferred triggers or its COMMIT.
@@ -180,8 +180,9 @@ class PgIdempotency
     # Sends texts and Statements in one round trip, and yields each result. Raises the first error.
     # key_wait is the seconds for which the statements may wait for a key.
     def batch(*statements, key_wait: 0, &each_result)
+      commits = statements.last == 'COMMIT'
       statements = statements.map { |one| one.is_a?(String) ? Statement.new(one, []) : one }
-      with_deadline(key_wait: key_wait) { run_batch(statements, &each_result) }
+      with_deadline(key_wait: key_wait, commits: commits) { run_batch(statements, &each_result) }
     end
 
     protected

@@ -5,6 +5,8 @@ class PgIdempotency
   # A PG::Error, which may have been raised directly or be the cause of another exception.
   class Failure
     LOST = %w[08006 57P01 57P02 57P03 57P04 57P05].freeze
+    BUSY = %w[55P03 57014 53300].freeze
+    FULL_SERVER = /too many (?:clients|connections)|connection slots are reserved/
     TIMED_OUT = %w[25P03 25P04].freeze
     # The errors of a statement that cannot run in a transaction, such as VACUUM or a procedure that
     # commits.
@@ -32,6 +34,10 @@ class PgIdempotency
 
       @error.is_a?(PG::ConnectionBad) || @error.is_a?(PG::UnableToSend) || closed?
     end
+
+    # Whether a lock, a time limit or a full server is the cause, none of which is an outage. libpq
+    # reports no SQLSTATE for a failed login.
+    def busy? = sqlstate ? BUSY.include?(sqlstate) : FULL_SERVER.match?(@error.message.b)
 
     def denied? = sqlstate == '42501'
     def message = field(PG::PG_DIAG_MESSAGE_PRIMARY)

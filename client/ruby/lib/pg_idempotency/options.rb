@@ -8,7 +8,8 @@
 #   header                     the name of the header with the key, by default Idempotency-Key
 #   connection_class           the class that calls connects_to for the database with the keys
 #   database_timeout           the seconds that the gem waits for the reply to one of its own
-#                              statements, by default 60, plus any wait for a key
+#                              statements, plus any wait for a key; by default 60, and no limit for
+#                              a commit, which may be waiting for a synchronous standby
 #   create_principals          with false, unknown users get a 401 and are not added to principals
 #   action                     a function that names the operation, by default its method and path
 #   on_event                   gets each Event of a keyed request: kind, action, status, error
@@ -23,7 +24,8 @@ class PgIdempotency
                'responds. Pass atomic: false, and give the rule atomic: true to the routes that ' \
                'you have checked. Or pass atomic: true to keep one transaction for all ' \
                'routes.'.freeze
-  private_constant :KEY_FORMATS, :NOT_CHOSEN
+  UNSET = Object.new.freeze
+  private_constant :KEY_FORMATS, :NOT_CHOSEN, :UNSET
 
   Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
                        :on_event, :routes, :header, :atomic, :key_format, :database_timeout,
@@ -31,7 +33,7 @@ class PgIdempotency
     # Raises an ArgumentError if an option is missing, unknown or invalid.
     def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base',
                 create_principals: true, action: nil, on_event: nil, routes: {},
-                header: 'Idempotency-Key', key_format: nil, atomic: true, database_timeout: 60)
+                header: 'Idempotency-Key', key_format: nil, atomic: true, database_timeout: UNSET)
       unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
         raise ArgumentError, "header: #{header.inspect} is not the name of a header"
       end
@@ -39,15 +41,21 @@ class PgIdempotency
       unless key_format.nil? || KEY_FORMATS.include?(key_format.to_s)
         raise ArgumentError, 'key_format has to be :uuidv7, :uuid or :text'
       end
-      unless database_timeout.is_a?(Numeric) && database_timeout.positive?
-        raise ArgumentError, 'database_timeout has to be a positive number of seconds'
-      end
 
       new(principal: principal, guest: guest, tenant: tenant, connection_class: connection_class,
           create_principals: create_principals, action: action, on_event: on_event,
           routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header,
-          atomic: atomic, key_format: key_format&.to_s, database_timeout: database_timeout.to_f)
+          atomic: atomic, key_format: key_format&.to_s,
+          database_timeout: seconds_of(database_timeout))
     end
+
+    def self.seconds_of(timeout)
+      return if timeout.equal?(UNSET)
+      return timeout.to_f if timeout.is_a?(Numeric) && timeout.positive?
+
+      raise ArgumentError, 'database_timeout has to be a positive number of seconds'
+    end
+    private_class_method :seconds_of
 
     def model = Object.const_get(connection_class.to_s)
     def pool = model.connection_pool

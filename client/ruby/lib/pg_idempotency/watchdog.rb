@@ -5,7 +5,8 @@ class PgIdempotency
   # Unlike Timeout, the watchdog raises nothing in the watched thread, and needs no thread per call
   # in any version of Ruby. Its thread ends when it wakes up and has nothing to watch.
   class Watchdog
-    Alarm = Struct.new(:due_at, :action)
+    Alarm = Struct.new(:due_at, :action, :is_postponed)
+    LATE_SECONDS = 1
 
     def initialize
       @mutex = Mutex.new
@@ -66,9 +67,20 @@ class PgIdempotency
       seconds = @wakes_at - now
       return @earlier_alarm.wait(@mutex, seconds) if seconds.positive?
 
+      postpone_late_alarms
       due, @alarms = @alarms.partition { |alarm| alarm.due_at <= now }
       due.each { |alarm| alarm.action.call }
       @wakes_at = @alarms.map(&:due_at).min
+    end
+
+    # After a frozen process resumes, a block needs a moment to see that its wait has long ended.
+    def postpone_late_alarms
+      @alarms.each do |alarm|
+        next if alarm.is_postponed || now < alarm.due_at + LATE_SECONDS
+
+        alarm.due_at = now + LATE_SECONDS
+        alarm.is_postponed = true
+      end
     end
   end
 end

@@ -14,11 +14,11 @@ class PgIdempotency
 
       class << self
         # Repeats the block in a thread until it succeeds. If we give up, on_failure gets the last
-        # error.
-        def keep_trying(on_failure:, &call)
+        # error. With the Deadline of the block's statements, a slow server restarts the minute.
+        def keep_trying(on_failure:, deadline: nil, &call)
           wait_at_exit
           THREADS.delete_if { |thread| !thread.alive? }
-          THREADS << Current.with(nil) { Thread.new { repeat(on_failure, &call) } }
+          THREADS << Current.with(nil) { Thread.new { repeat(on_failure, deadline, &call) } }
         end
 
         def wait = THREADS.to_a.each(&:join)
@@ -31,15 +31,18 @@ class PgIdempotency
         # threads.
         def wait_at_exit = @wait_at_exit ||= at_exit { wait }
 
-        def repeat(on_failure)
-          deadline = now + SECONDS
+        def repeat(on_failure, deadline)
+          ends_at = now + SECONDS
           pause = FIRST_PAUSE_SECONDS
           begin
             sleep(pause)
+            misses = deadline&.misses
             yield
           rescue StandardError => e
             pause = [pause * 2, LONGEST_PAUSE_SECONDS].min
-            retry if now < deadline && (Retry.unavailable?(e) || Retry.new.temporary?(e))
+            is_slow = deadline && (deadline.misses > misses || Failure.of(e)&.busy?)
+            ends_at = now + SECONDS if is_slow
+            retry if now < ends_at && (Retry.unavailable?(e) || Retry.new.temporary?(e))
             on_failure.call(e)
           end
         end

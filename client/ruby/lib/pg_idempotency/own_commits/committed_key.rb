@@ -23,14 +23,14 @@ class PgIdempotency
       def mark_text(driver) = (@store.mark_text(claim) if driver.database == @database)
 
       def mark(lock_timeout)
-        commit(@store.mark_text(claim, always: true, lock_timeout: lock_timeout))
+        statement = @store.mark_text(claim, always: true, lock_timeout: lock_timeout)
+        Watcher.unwatched { @connections.commit(statement) }
       end
 
-      def close(facts, body) = Store::Reply.of(commit(@store.close(claim, facts, body)))
-
-      private
-
-      def commit(statement) = Watcher.unwatched { @connections.commit(statement) }
+      def close(facts, body)
+        statement = @store.close(claim, facts, body)
+        Store::Reply.of(Watcher.unwatched { @connections.commit_close(statement) })
+      end
     end
   end
 end

@@ -20,13 +20,21 @@ class PgIdempotency
         @log = log
       end
 
-      # Runs the statement in a transaction of its own, in one round trip. Returns its row.
-      def commit(statement) = on_connection_of_thread(statement) || on_writable(statement)
+      # Runs the statements in a transaction of their own, in one round trip. Returns the first row.
+      def commit(*statements) = on_connection_of_thread(statements) || on_writable(statements)
+
+      # Like commit, but PostgreSQL gives up a lock before the deadline, so no backend stays behind.
+      def commit_close(statement)
+        return commit(statement) unless @lease.deadline.limits_commits?
+
+        milliseconds = ([@lease.deadline.seconds / 2, @key_wait].min * 1000).ceil
+        commit("SET LOCAL lock_timeout = #{milliseconds}", statement)
+      end
 
       # Like commit, on the given connection.
-      def commit_on(adapter, driver, statement)
+      def commit_on(adapter, driver, *statements)
         rows = []
-        driver.batch(START, statement, 'COMMIT', key_wait: @key_wait) do |result|
+        driver.batch(START, *statements, 'COMMIT', key_wait: @key_wait) do |result|
           rows.concat(result.to_a)
         end
         rows.first
@@ -46,11 +54,11 @@ class PgIdempotency
 
       # Returns nil if the thread has no idle connection, or if the statement fails there, because
       # the handler may have broken the connection or changed its role.
-      def on_connection_of_thread(statement)
+      def on_connection_of_thread(statements)
         adapter = Compat.active_connection_of(@lease.pool) or return
         raw = Compat::OwnCommits.peek_at_raw_connection(adapter) or return
         driver = Driver.new(raw, @lease.deadline)
-        commit_on(adapter, driver, statement) if driver.idle? && !driver.pipeline?
+        commit_on(adapter, driver, *statements) if driver.idle? && !driver.pipeline?
       rescue PG::InvalidParameterValue
         raise # each connection would refuse these arguments
       rescue PG::Error => e
@@ -58,21 +66,21 @@ class PgIdempotency
         nil
       end
 
-      def on_writable(statement)
+      def on_writable(statements)
         attempts ||= 1
-        on_another(@lease.latest_pool, statement)
+        on_another(@lease.latest_pool, statements)
       rescue PG::ReadOnlySqlTransaction
         retry if (attempts += 1) <= Retry::ATTEMPTS && ReadOnly.may_discard?
         raise
       end
 
-      def on_another(pool, statement)
-        return beyond_pool(pool, statement) unless pool.automatic_reconnect # a removed pool
+      def on_another(pool, statements)
+        return beyond_pool(pool, statements) unless pool.automatic_reconnect # a removed pool
 
         adapter = pool.checkout(POOL_WAIT_SECONDS)
-        on_adapter(adapter, statement)
+        on_adapter(adapter, statements)
       rescue ActiveRecord::ConnectionTimeoutError
-        beyond_pool(pool, statement)
+        beyond_pool(pool, statements)
       rescue PG::Error => e
         # Newer versions of Rails do not check a connection that was in use a moment ago, so we
         # discard a lost connection ourselves.
@@ -84,18 +92,18 @@ class PgIdempotency
 
       # Opens an extra connection, because all connections of the pool can belong to handlers that
       # wait for their marks. A process has at most one such connection.
-      def beyond_pool(pool, statement)
+      def beyond_pool(pool, statements)
         BEYOND_POOL.synchronize do
           adapter = Compat::OwnCommits.connect_beyond(pool)
-          on_adapter(adapter, statement)
+          on_adapter(adapter, statements)
         ensure
           adapter&.disconnect!
         end
       end
 
-      def on_adapter(adapter, statement)
+      def on_adapter(adapter, statements)
         driver = Driver.new(Compat.raw_connection_of(adapter), @lease.deadline)
-        commit_on(adapter, driver, statement)
+        commit_on(adapter, driver, *statements)
       rescue PG::Error => e
         ReadOnly.retire(adapter, e, @log)
         raise
