@@ -155,7 +155,8 @@ public:
     AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options, ResponseOfException response_of);
 
     /// If the database was gone at the end of a request, a thread is still trying to store that response. The
-    /// destructor waits for such threads, which give up after a minute. No call of handle() may be running.
+    /// destructor waits for such threads, which start no new try after a minute. A commit that waits for a standby can
+    /// take longer. No call of handle() may be running.
     ~AtMostOnce();
 
     AtMostOnce(const AtMostOnce&) = delete;

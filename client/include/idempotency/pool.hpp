@@ -69,7 +69,12 @@ public:
     /// How long Stage and AtMostOnce wait for the reply to a statement of their own in a request with a key, besides
     /// the wait for that key. After that, the connection counts as lost. Your handler's statements have no such limit,
     /// and StageOptions::deadline takes its place if you set that.
-    /// @param timeout one minute by default, or 0 for no limit
+    ///
+    /// By default the limit is one minute, and a round trip that commits has none, because it may be waiting for a
+    /// synchronous standby. Each statement of AtMostOnce commits. A timeout that you set applies to commits too. Their
+    /// backends stay until the standby is back, so give the role a CONNECTION LIMIT, and a statement_timeout above
+    /// idempotency.wait_timeout for backends that wait for a lock.
+    /// @param timeout 0 for no limit
     void set_database_timeout(std::chrono::milliseconds timeout);
 
     /// The age from which a connection is not lent again, so that the pool follows a change of DNS or of settings.

@@ -48,7 +48,8 @@ private:
     void command(protocol::Command command) override { session_->command(std::move(command)); }
 
     protocol::Values query(protocol::Query query) override {
-        session_->set_timeout(database_.reply_timeout());  // the first queries find out how long a claim can wait
+        // The first queries find out how long a claim can wait.
+        session_->set_timeouts(database_.reply_timeout(), database_.commit_timeout());
         return session_->query(std::move(query));
     }
 

@@ -26,7 +26,7 @@ public:
                              std::bind_front(&OwnCommitsDriver::handle, this));
         exchange_.finish(context_);
         const auto query_later = [borrow = database_.borrow_,
-                                  timeout = database_.reply_timeout()](const protocol::Query& statement) {
+                                  timeout = database_.commit_timeout()](const protocol::Query& statement) {
             return run_on(*borrow_idle(borrow), statement, timeout);
         };
         database_.state_->background.settle(std::move(exchange_), query_later);
@@ -49,7 +49,7 @@ private:
 
     protocol::Values query(const protocol::Query& statement) {
         const std::shared_ptr<pqxx::connection> loan = borrow_idle(database_.borrow_);
-        protocol::Values row = run_on(*loan, statement, database_.reply_timeout());
+        protocol::Values row = run_on(*loan, statement, database_.commit_timeout());
         if (!context_) {  // the last statement before the handler is the claim
             conninfo_ = detail::conninfo_of(detail::raw_of(*loan));
         }
@@ -58,7 +58,7 @@ private:
 
     own_commits::Next handle(const own_commits::Handle& order) {
         const auto marker = std::make_shared<detail::Marker>(order.attempt, database_.state_->spare, conninfo_,
-                                                             database_.reply_timeout());
+                                                             database_.commit_timeout());
         context_.emplace(Context(exchange_.context(), marker));
         const auto fate = std::make_shared<detail::Fate>();
         detail::Scope scope{.database = database_.state_.get(),

@@ -38,7 +38,10 @@ public:
 
     // --- Our statements. They throw Error.
 
-    void set_timeout(std::chrono::milliseconds timeout) noexcept { timeout_ = timeout; }
+    void set_timeouts(std::chrono::milliseconds timeout, std::chrono::milliseconds commit_timeout) noexcept {
+        timeout_ = timeout;
+        commit_timeout_ = commit_timeout;
+    }
 
     /// BEGIN travels with the first query.
     void begin() {
@@ -54,7 +57,7 @@ public:
     }
 
     protocol::Values query(protocol::Query query) {
-        Pipeline pipeline(watch_->raw(), *prepared_, timeout_);
+        Pipeline pipeline(watch_->raw(), *prepared_, query.commits ? commit_timeout_ : timeout_);
         if (!std::exchange(has_begun_, true)) {
             pipeline.add({"BEGIN"});
         }
@@ -70,7 +73,7 @@ public:
     }
 
     void commit() {
-        Pipeline pipeline(watch_->raw(), *prepared_, timeout_);
+        Pipeline pipeline(watch_->raw(), *prepared_, commit_timeout_);
         commit_behind(pipeline);
     }
 
@@ -131,7 +134,8 @@ public:
         }
         if (const std::string check = check_statement(); !check.empty()) {
             try {
-                query({check});  // deferred triggers run with the role of the handler
+                // Deferred triggers run with the role of the handler, and have as much time as in a commit.
+                execute(watch_->raw(), {check}, commit_timeout_);
             } catch (const Error& error) {
                 checks_.see_error(error.sqlstate());
                 throw;
@@ -417,6 +421,7 @@ private:
     Checks checks_;
     std::shared_ptr<const LocalSettings> local_settings_;
     std::chrono::milliseconds timeout_ = idempotency::detail::default_database_timeout;
+    std::chrono::milliseconds commit_timeout_ = idempotency::detail::reply_timeout({}, {});
     PlainSetCheck plain_set_;
     std::string sent_ahead_;  ///< the SQL of a Command that has run before the exchange asks for it
     std::optional<Start> start_;

@@ -13,6 +13,7 @@ namespace idempotency::libpqxx {
 
 struct Database::State {
     std::atomic<std::chrono::milliseconds> database_timeout{};
+    std::atomic<std::chrono::milliseconds> commit_timeout{};  ///< 0 unless the application has set a timeout
     std::shared_ptr<const detail::LocalSettings> local_settings;
     std::shared_ptr<detail::KnownChecks> checks = std::make_shared<detail::KnownChecks>();
     detail::RequestThreads threads;
