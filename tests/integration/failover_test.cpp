@@ -192,6 +192,14 @@ TEST_F(ConnectionLimit, IsReportedAtOnceIfThePoolHasNothingToWaitFor) {
     EXPECT_THROW(backend_of(limited), idempotency::Error);
 }
 
+TEST_F(ConnectionLimit, IsNotConfusedWithAServerThatIsDown) {
+    Proxy proxy(database.conninfo());
+    Pool patient(proxy.conninfo(), 4, {.acquire_timeout = std::chrono::hours(1)});
+    const Loan busy(patient);
+    std::filesystem::remove(std::string(PQhost(busy.connection)) + "/.s.PGSQL." + PQport(busy.connection));
+    EXPECT_THROW(backend_of(patient), idempotency::Error);
+}
+
 TEST_F(ForgottenPooler, GetsTheLockTimeoutOnlyInOurTransactions) {
     Proxy proxy(database.conninfo());
     proxy.hide_process_ids();

@@ -50,7 +50,8 @@ struct PoolOptions {
 
 /// A small pool. It connects when needed, and replaces connections that are broken, read-only or old.
 /// - TCP gives up on a silent host after ten seconds, unless you set libpq's keepalives or tcp_user_timeout.
-/// - If PostgreSQL refuses a further connection, acquire() waits for one that is in use.
+/// - If PostgreSQL refuses a further connection, acquire() waits for one that is in use. If PostgreSQL is down,
+///   acquire() fails at once. To tell the two apart, the pool repeats a failed login once.
 /// - After fork(), the child opens its own connections. Do not fork inside of a handler or a transaction.
 class IDEMPOTENCY_EXPORT Pool final : public ConnectionSource {
 public:
