@@ -7,6 +7,10 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#ifdef __linux__
+#include <linux/filter.h>
+#endif
+
 #include <fstream>
 #include <future>
 
@@ -153,6 +157,49 @@ TEST_F(Keepalives, DecideTheDefaultOfTcpUserTimeout) {
     EXPECT_EQ(option_with("keepalives_idle=60", TCP_USER_TIMEOUT), 65'000);
     EXPECT_EQ(option_with("tcp_user_timeout=0", TCP_USER_TIMEOUT), 0);
     EXPECT_EQ(option_with("keepalives=0", TCP_USER_TIMEOUT), 0);
+}
+#endif
+
+#ifdef __linux__
+/// The default of tcp_user_timeout is two seconds here.
+class LargeWrite : public Keepalives {
+protected:
+    int user_timeout() const {
+        int value = 0;
+        socklen_t size = sizeof value;
+        EXPECT_EQ(getsockopt(PQsocket(loan.connection), IPPROTO_TCP, TCP_USER_TIMEOUT, &value, &size), 0);
+        return value;
+    }
+
+    void send_megabytes() { transaction.execute("SELECT length($1)", {std::string(2'000'000, 'x')}); }
+
+    Pool over_tcp{proxy.conninfo() + " keepalives_idle=1 keepalives_count=1"};
+    Loan loan{over_tcp};
+    Transaction transaction{loan.connection};
+};
+
+TEST_F(LargeWrite, WaitsForAServerThatIsSlowToRead) {
+    transaction.queue("SELECT pg_sleep(5)");
+    EXPECT_NO_THROW(send_megabytes());
+    EXPECT_EQ(user_timeout(), 2000);
+}
+
+TEST_F(LargeWrite, GivesUpOnASilentHost) {
+    sock_filter drop_packet = BPF_STMT(BPF_RET | BPF_K, 0);
+    const sock_fprog filter{1, &drop_packet};
+    ASSERT_EQ(setsockopt(PQsocket(loan.connection), SOL_SOCKET, SO_ATTACH_FILTER, &filter, sizeof filter), 0);
+    const auto began_at = std::chrono::steady_clock::now();
+    EXPECT_THROW(send_megabytes(), idempotency::Error);
+    EXPECT_LT(std::chrono::steady_clock::now() - began_at, std::chrono::minutes(5));  // TCP alone takes 15 minutes
+}
+
+TEST_F(LargeWrite, HasNoDefaultTimeoutDuringACopy) {
+    transaction.execute("CREATE TEMPORARY TABLE lines (line text)");
+    PQclear(PQexec(loan.connection, "COPY lines FROM STDIN"));
+    EXPECT_EQ(user_timeout(), 0);
+    PQputCopyEnd(loan.connection, nullptr);
+    PQclear(PQgetResult(loan.connection));
+    EXPECT_EQ(user_timeout(), 2000);
 }
 #endif
 

@@ -7,6 +7,7 @@
 #include <new>
 #include <string_view>
 
+#include "socket.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {
@@ -26,6 +27,9 @@ bool outdates_checks(std::string_view sqlstate, const PGresult* result) {
 void note_result(PGconn* connection, const PGresult* result, ConnectionState& state) {
     ++state.results;
     state.may_be_in_row_mode |= PQpipelineStatus(connection) == PQ_PIPELINE_OFF;
+    if (PQpipelineStatus(connection) == PQ_PIPELINE_OFF) {
+        allow_slow_reader(connection, PQresultStatus(result) == PGRES_COPY_IN);  // until the result of that COPY
+    }
     const std::string_view command = PQcmdStatus(const_cast<PGresult*>(result));
     if (state.request && state.request->is_in_keyed_handler && PQpipelineStatus(connection) == PQ_PIPELINE_OFF) {
         state.request->guard_libpq(connection, command);

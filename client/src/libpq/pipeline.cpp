@@ -10,6 +10,7 @@
 #include "connection_state.hpp"
 #include "core/key.hpp"
 #include "idempotency/detail/usage_error.hpp"
+#include "socket.hpp"
 
 namespace idempotency {
 namespace {
@@ -25,6 +26,28 @@ constexpr std::size_t parameters_max = 65'535;
 
 constexpr std::string_view name_prefix = "idempotency_";
 
+/// How many bytes a server's host takes for certain while PostgreSQL is not reading.
+constexpr std::size_t receive_buffer_min = std::size_t{32} * 1024;
+
+std::size_t size_of(const Statement& statement) {
+    std::size_t size = statement.sql.size();
+    for (const Parameter& parameter : statement.parameters) {
+        size += parameter.value() ? parameter.value()->size() : 0;
+    }
+    return size;
+}
+
+/// Estimates how many bytes a pipeline sends, with the framing of its messages.
+std::size_t size_of(const std::vector<Statement>& statements) {
+    constexpr std::size_t per_statement = 100;
+    constexpr std::size_t per_parameter = 6;
+    std::size_t size = 0;
+    for (const Statement& statement : statements) {
+        size += size_of(statement) + per_statement + per_parameter * statement.parameters.size();
+    }
+    return size;
+}
+
 /// Makes a connection non-blocking while this object lives, so that we can stop waiting at the deadline. A connection
 /// that has missed the deadline must be closed. It stays non-blocking, so that closing it cannot block either.
 class Limited {
@@ -38,8 +61,24 @@ public:
     Limited(const Limited&) = delete;
     Limited& operator=(const Limited&) = delete;
     ~Limited() {
+        if (spares_slow_reader_) {
+            allow_slow_reader(connection_, false);
+        }
         if (!is_late_ && PQisnonblocking(connection_) != before_) {
             PQsetnonblocking(connection_, before_);
+        }
+    }
+
+    /// Keeps our tcp_user_timeout from cutting a large write for as long as the server's host responds. We have to
+    /// watch the socket for that, so a write that is too large for non-blocking mode goes without the timeout.
+    void spare_slow_reader(std::size_t bytes) {
+        if (bytes <= receive_buffer_min || state_of(connection_).default_user_timeout == 0) {
+            return;
+        }
+        spares_slow_reader_ = true;
+        allow_slow_reader(connection_, true);
+        if (bytes <= detail::nonblocking_bytes_max) {
+            PQsetnonblocking(connection_, 1);
         }
     }
 
@@ -47,7 +86,9 @@ public:
 
     /// Waits for a result, but only until the deadline. Call this function before PQgetResult, which has no timeout.
     /// @return false after the deadline
-    [[nodiscard]] bool wait_for_result() { return deadline_ == no_deadline || wait_while_busy(); }
+    [[nodiscard]] bool wait_for_result() {
+        return (deadline_ == no_deadline && !spares_slow_reader_) || wait_while_busy();
+    }
 
     /// Waits until libpq has a result, or knows that no further one will come.
     /// @return false after the deadline
@@ -84,6 +125,9 @@ private:
             is_late_ = true;
             return false;
         }
+        if (spares_slow_reader_) {
+            allow_slow_reader(connection_, is_host_responding(connection_));
+        }
         // Some versions of libpq leave the end of a large TLS record in OpenSSL's buffer, where poll() cannot see it.
         // So the caller reads ten times a second, even if the socket has nothing.
         const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline_ - now).count();
@@ -95,6 +139,7 @@ private:
     TimePoint deadline_;
     int before_;
     bool is_late_ = false;
+    bool spares_slow_reader_ = false;
 };
 
 std::string field(const PGresult* result, int code) {
@@ -307,10 +352,7 @@ void check_connection_is_free(PGconn* connection, TimePoint deadline) {
 }
 
 void check_statement(const Statement& statement) {
-    std::size_t size = statement.sql.size();
-    for (const Parameter& parameter : statement.parameters) {
-        size += parameter.value() ? parameter.value()->size() : 0;
-    }
+    const std::size_t size = size_of(statement);
     if (statement.parameters.size() > parameters_max) {
         throw Error("54023", "the statement has too many parameters",
                     "It has " + std::to_string(statement.parameters.size()) + ", and PostgreSQL takes 65535.",
@@ -337,6 +379,7 @@ Reply run_pipeline(PGconn* connection, const std::vector<Statement>& statements,
         throw connection_is_busy();
     }
     Limited limited(connection, deadline);
+    limited.spare_slow_reader(size_of(statements));
     const std::optional<Expected> expected = send(connection, statements);
     if (!expected && PQstatus(connection) == CONNECTION_OK) {
         throw Error("53200", "the statement could not be sent: " + message_of(connection));

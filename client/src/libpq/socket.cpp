@@ -12,6 +12,7 @@
 #include <new>
 #include <string_view>
 
+#include "connection_state.hpp"
 #include "idempotency/detail/failover.hpp"
 
 namespace idempotency {
@@ -66,8 +67,34 @@ void set_default_keepalives(PGconn* connection) {
     const std::int64_t seconds = current(keepalive_idle) + current(TCP_KEEPINTVL) * current(TCP_KEEPCNT);
     set_default("tcp_user_timeout", TCP_USER_TIMEOUT,
                 static_cast<int>(std::min<std::int64_t>(1000 * seconds, std::numeric_limits<int>::max())));
+    if (!has_parameter(given.get(), "tcp_user_timeout")) {
+        state_of(connection).default_user_timeout = static_cast<int>(current(TCP_USER_TIMEOUT));
+    }
 #endif
 }
+
+#if defined(__linux__) && defined(TCP_USER_TIMEOUT)
+void allow_slow_reader(PGconn* connection, bool allows) noexcept {
+    ConnectionState& state = state_of(connection);
+    if (state.default_user_timeout != 0 && state.allows_slow_reader != allows) {
+        state.allows_slow_reader = allows;
+        const int timeout = allows ? 0 : state.default_user_timeout;
+        setsockopt(PQsocket(connection), IPPROTO_TCP, TCP_USER_TIMEOUT, &timeout, sizeof timeout);
+    }
+}
+
+bool is_host_responding(const PGconn* connection) noexcept {
+    constexpr int unanswered_probes_max = 2;  // one may be lost, and the next still on its way
+    tcp_info info{};
+    socklen_t size = sizeof info;
+    return getsockopt(PQsocket(connection), IPPROTO_TCP, TCP_INFO, &info, &size) == 0 && info.tcpi_retransmits == 0 &&
+           info.tcpi_probes <= unanswered_probes_max;
+}
+#else
+void allow_slow_reader(PGconn*, bool) noexcept {}
+
+bool is_host_responding(const PGconn*) noexcept { return false; }
+#endif
 
 void cut_connection(PGconn* connection) noexcept {
     shutdown(PQsocket(connection), SHUT_RDWR);

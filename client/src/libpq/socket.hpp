@@ -11,6 +11,13 @@ namespace idempotency {
 /// @throws std::bad_alloc
 void set_default_keepalives(PGconn* connection);
 
+/// Switches our default of tcp_user_timeout off, or on again. Linux applies that timeout also to a healthy server that
+/// is too busy to read, once its buffer is full. A timeout that the application has set stays as it is.
+void allow_slow_reader(PGconn* connection, bool allows) noexcept;
+
+/// Whether the server's host acknowledges our packets, which it does even while PostgreSQL reads nothing.
+[[nodiscard]] bool is_host_responding(const PGconn* connection) noexcept;
+
 /// Breaks a connection without waiting for PostgreSQL, so that its ConnectionSource replaces it.
 void cut_connection(PGconn* connection) noexcept;
 
