@@ -130,6 +130,22 @@ TEST_F(ReadOnlySession, IsReplacedWhenAtMostOnceClosesItsKey) {
     EXPECT_EQ(logged("stored 201"), 1);
 }
 
+TEST_F(ReadOnlySession, IsReplacedInAnotherPoolBeforeTheHandlerOfAtMostOnceRuns) {
+    Pool of_handler(database.conninfo());
+    value_in(of_handler, "SELECT set_config('default_transaction_read_only', 'on', false)");
+    turn_read_only();
+    const idempotency::AtMostOnce once(pool, {.observer = &observer});
+    std::vector<std::string> backends;
+    const auto handler = [&] {
+        EXPECT_EQ(value_in(of_handler, "SHOW transaction_read_only"), "off");
+        backends.push_back(backend_of(of_handler));
+        return created();
+    };
+    EXPECT_EQ(once.handle(operation, actor, request(new_key()), handler).status, 201);
+    EXPECT_EQ(once.handle(operation, actor, request(new_key()), handler).status, 201);
+    EXPECT_EQ(backends.at(0), backends.at(1));
+}
+
 TEST_F(ReadOnlySession, IsReplacedAfterARequestWithoutAKey) {
     turn_read_only();
     EXPECT_EQ(send(request(""), creating()).status, 503);

@@ -54,6 +54,7 @@ struct PoolOptions {
 ///   If you send large statements or pipelines through libpq's own functions, choose a tcp_user_timeout yourself.
 /// - If PostgreSQL refuses a further connection, acquire() waits for one that is in use. If PostgreSQL is down,
 ///   acquire() fails at once. To tell the two apart, the pool repeats a failed login once.
+/// - Once an AtMostOnce has got past a read-only connection, each Pool of the process replaces its older connections.
 /// - After fork(), the child opens its own connections. Do not fork inside of a handler or a transaction.
 class IDEMPOTENCY_EXPORT Pool final : public ConnectionSource {
 public:

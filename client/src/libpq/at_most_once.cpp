@@ -4,6 +4,7 @@
 #include "own_commits/at_most_once_state.hpp"
 #include "query.hpp"
 #include "socket.hpp"
+#include "switchover.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {
@@ -19,14 +20,19 @@ protocol::Values run_on_borrowed_connection(ConnectionSource& connections, const
     Transaction transaction = Transaction::begin(borrowed.connection);
     TransactionAccess::state(transaction)->limit_replies(service.wait_limit());
     try {
-        return first_row_of(TransactionAccess::state(transaction)
-                                ->execute_and_commit({query.sql, parameters_of(query.values, query.ends_with_bytes),
-                                                      Format::binary, Author::library}));
+        const Rows rows = TransactionAccess::state(transaction)
+                              ->execute_and_commit({query.sql, parameters_of(query.values, query.ends_with_bytes),
+                                                    Format::binary, Author::library});
+        last_switchover().note_success();
+        return first_row_of(rows);
     } catch (const Error& error) {
         if (error.in_doubt()) {
             // Report a lost reply to COMMIT as a lost connection (08006), so that the exchange sends the statement
             // again. That is safe, because our SQL functions notice if this attempt has already run the statement.
             throw Error("08006", error.what());
+        }
+        if (error.sqlstate() == "25006") {
+            last_switchover().note_read_only();
         }
         discard_if_read_only(borrowed.connection, error);
         throw;
