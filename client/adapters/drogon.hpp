@@ -47,7 +47,8 @@ struct DrogonOptions {
     /// Returns the PostgreSQL client that the handlers use. It must not be one of Drogon's fast clients.
     std::function<drogon::orm::DbClientPtr()> client = [] { return drogon::app().getDbClient(); };
     /// The options of the protocol. Their deadline also ends a request whose handler never responds. With own commits,
-    /// the deadline limits only our waits for a connection.
+    /// the deadline limits only our waits for a connection. If it passes during a commit, the client gets a 503, but
+    /// the commit is not cancelled, and keeps its place in the pool until it returns.
     /// Set the members one by one, as in the example above, because `.service = {.atomic = false}` replaces this whole
     /// default, so you get no deadline unless you name one.
     /// is_binary, commits_with_query and transaction_without_key are ignored.
