@@ -120,6 +120,8 @@ func (once *AtMostOnce) Claim(w http.ResponseWriter, r *http.Request, principal 
 // Shutdown waits for the running handlers of requests with a key, including those behind
 // http.TimeoutHandler, for which the HTTP server does not wait. It then waits about a minute at
 // most for outcomes that are being recorded in the background, because PostgreSQL was unavailable.
+// A commit that has been sent has no such limit, so give the context a deadline.
+//
 // Call http.Server.Shutdown first, then this method, and then close the pools. If the context ends
 // first, Shutdown returns the context's error.
 func (once *AtMostOnce) Shutdown(ctx context.Context) error {

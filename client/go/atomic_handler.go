@@ -77,8 +77,15 @@ func (t *transaction) finish(e *exchange, result *claimResult, hasReturned bool)
 		t.doom(err)
 	}
 	end := endingOf(recorded, result.rules, hasReturned)
-	closed, err := t.close(e.hangUp.ctx, end)
-	t.free()
+	closeAndFree := func() (reply, error) {
+		defer t.free()
+		return t.close(e.hangUp.ctx, end)
+	}
+	closed, err := e.once.await(result.request.Context(), closeAndFree, func(late reply) {
+		if late.next == "stored" {
+			t.report.event(Stored, end.Status, "")
+		}
+	})
 
 	switch {
 	case err != nil:

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"time"
 )
 
@@ -27,8 +28,8 @@ type attempt struct {
 	claim       *claim
 	mayHoldKey  bool // an open has lost its reply, so it may have claimed and marked the key
 	hasRun      bool
-	closesLate  bool // the response has not waited for the close
-	hasReported bool // an unknown outcome or a lost key was reported
+	closesLate  atomic.Bool // the response has not waited for the close
+	hasReported bool        // an unknown outcome or a lost key was reported
 }
 
 func (a *attempt) heldClaim() *claim { return a.claim }
@@ -110,6 +111,20 @@ func (a *attempt) tryToFree(timeout time.Duration) error {
 	return err
 }
 
+// closeInTime lets the response leave before a slow close, because the handler has committed.
+func (a *attempt) closeInTime(once *AtMostOnce, end ending) reply {
+	limit := a.store.timeoutOr(firstTimeout) + timeToClose
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	closeKey := func() (reply, error) { return a.close(end), nil }
+	closed, err := once.await(ctx, closeKey, func(reply) {})
+	if err != nil {
+		a.closesLate.Store(true)
+		a.report.warn("the response is not stored yet, because " + errNoReply.Error())
+	}
+	return closed
+}
+
 // close ends an attempt whose handler has run. If PostgreSQL is away, the reply is empty.
 func (a *attempt) close(end ending) reply {
 	a.hasRun = true
@@ -129,7 +144,7 @@ func (a *attempt) closeOrLeave(end ending) (closed reply) {
 	if a.store.withRetries(timeToClose, try) == nil {
 		return closed
 	}
-	a.closesLate = true
+	a.closesLate.Store(true)
 	a.background.add(job{
 		try: func(timeout time.Duration) error {
 			_, err := a.tryToClose(timeout, end)
@@ -175,7 +190,7 @@ func (a *attempt) tryToClose(timeout time.Duration, end ending) (reply, error) {
 
 // sentStatus returns the handler's status, unless the close has come in time to replace it.
 func (a *attempt) sentStatus(end ending, closed reply) int {
-	if a.closesLate || closed.status == 0 {
+	if a.closesLate.Load() || closed.status == 0 {
 		return end.Status
 	}
 	return closed.status

@@ -5,6 +5,7 @@ package idempotency
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,6 +16,7 @@ const (
 )
 
 // A job is tried until it succeeds. After a lasting error, or after its time, it is given up.
+// That time starts again whenever PostgreSQL is only busy.
 type job struct {
 	try    func(timeout time.Duration) error
 	giveUp func(error)
@@ -25,7 +27,8 @@ type job struct {
 // background has one goroutine for all jobs, so an outage does not leave one behind per request.
 // That goroutine exists only while there are jobs.
 type background struct {
-	timeout time.Duration // for each statement
+	timeout    time.Duration // for each statement
+	isStopping atomic.Bool   // no job gets more time
 
 	lock sync.Mutex
 	jobs []job
@@ -71,9 +74,16 @@ func (b *background) takeJobsOrEnd() []job {
 }
 
 func (b *background) try(j job) {
-	err := j.try(min(time.Until(j.deadline), b.timeout))
+	timeout := b.timeout
+	if b.isStopping.Load() {
+		timeout = min(timeout, time.Until(j.deadline))
+	}
+	err := j.try(timeout)
 	if err == nil {
 		return
+	}
+	if isBusy(err) && !b.isStopping.Load() {
+		j.deadline = time.Now().Add(timeInBackground)
 	}
 	if helpsLater(err) && time.Now().Before(j.deadline) {
 		b.add(j)
@@ -83,6 +93,7 @@ func (b *background) try(j job) {
 }
 
 func (b *background) wait(ctx context.Context) error {
+	b.isStopping.Store(true)
 	b.lock.Lock()
 	idle := b.idle
 	b.lock.Unlock()

@@ -56,3 +56,19 @@ func TestJobIsGivenUpAfterItsTimeOrALastingError(t *testing.T) {
 		}
 	}
 }
+
+func TestBusyServerGivesAJobMoreTimeUntilShutdown(t *testing.T) {
+	for _, isStopping := range []bool{false, true} {
+		b := background{idle: make(chan struct{})} // so that no goroutine takes the job
+		b.isStopping.Store(isStopping)
+		isGivenUp := false
+		b.try(job{
+			try:      func(time.Duration) error { return &databaseError{cause: errNoReply} },
+			giveUp:   func(error) { isGivenUp = true },
+			deadline: time.Now(),
+		})
+		if isGivenUp != isStopping {
+			t.Errorf("stopping: %v, given up: %v", isStopping, isGivenUp)
+		}
+	}
+}

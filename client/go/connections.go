@@ -1,4 +1,4 @@
-// Runs a statement with a deadline, and gets rid of connections to a server that has gone silent or
+// Runs a statement in autocommit, and gets rid of connections to a server that has gone silent or
 // read-only. docs/protocol.md has the rules, under "Failovers".
 
 package idempotency
@@ -23,6 +23,8 @@ var errNoReply = errors.New("PostgreSQL did not reply in time")
 type patience struct {
 	timeout time.Duration // to get a connection, and then again for the reply
 	keyWait time.Duration // how much later the reply comes if PostgreSQL waits for a key
+
+	awaitsCommit bool // the reply has no deadline
 }
 
 type connections struct {
@@ -45,7 +47,11 @@ func (c *connections) query(p patience, statement string, arguments []any, colum
 	}
 	defer connection.Close()
 
-	err = queryWithin(p.timeout+p.keyWait, connection, statement, arguments, columns)
+	if p.awaitsCommit {
+		err = queryAndCommit(connection, statement, arguments, columns)
+	} else {
+		err = queryWithin(p.timeout+p.keyWait, connection, statement, arguments, columns)
+	}
 	if err == nil {
 		return nil
 	}
@@ -110,6 +116,15 @@ func (c *connections) mayDiscardReadOnly() bool {
 	return true
 }
 
+func queryAndCommit(connection *sql.Conn, statement string, arguments, columns []any) error {
+	patient, cancel := context.WithTimeout(context.Background(), firstTimeout)
+	defer cancel()
+	return awaitCommit(patient, socketOf(driverConnectionOf(connection)), func() error {
+		row := connection.QueryRowContext(context.Background(), statement, arguments...)
+		return row.Scan(columns...)
+	})
+}
+
 // queryWithin destroys the connection if the statement misses its deadline. The context does not
 // come from the request, because a hang-up must not cancel a statement that may commit.
 func queryWithin(
@@ -117,8 +132,12 @@ func queryWithin(
 ) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
+	forDriver := ctx
+	if isLibPq(driverConnectionOf(connection)) { // which would send a cancel request
+		forDriver = context.Background()
+	}
 	interruption := time.AfterFunc(limit+timeToCancel, interrupterOf(connection))
-	err := connection.QueryRowContext(ctx, statement, arguments...).Scan(columns...)
+	err := connection.QueryRowContext(forDriver, statement, arguments...).Scan(columns...)
 	if interruption.Stop() && ctx.Err() == nil {
 		return err
 	}

@@ -8,25 +8,48 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"reflect"
 	"strings"
+	"syscall"
 	"time"
 )
 
 // timeToCancel is how long a driver gets to end a statement by itself after the deadline.
 const timeToCancel = 500 * time.Millisecond
 
-// interrupterOf returns a function that ends a running statement. lib/pq needs that, because it
-// only asks the server to cancel, and then keeps reading. Its Close is safe during such a read.
-func interrupterOf(connection *sql.Conn) func() {
-	// Raw would wait for the running statement, so we have to ask for the connection beforehand.
-	var raw io.Closer
+// driverConnectionOf must be called before a statement, because Raw would wait for its end.
+func driverConnectionOf(connection *sql.Conn) (raw io.Closer) {
 	_ = connection.Raw(func(driverConnection any) error {
 		raw, _ = driverConnection.(io.Closer)
 		return nil
 	})
+	return raw
+}
+
+func isLibPq(raw any) bool {
+	return fmt.Sprintf("%T", raw) == "*pq.conn"
+}
+
+// socketOf returns nil unless raw belongs to pgx.
+func socketOf(raw any) net.Conn {
+	if pgx := pgConnOf(raw); pgx != nil {
+		return pgx.Conn()
+	}
+	return nil
+}
+
+// hasHostVanished reports whether TCP has given up on the connection.
+func hasHostVanished(err error) bool {
+	return errors.Is(err, syscall.ETIMEDOUT) || errors.Is(err, syscall.EHOSTUNREACH)
+}
+
+// interrupterOf returns a function that ends a running statement. lib/pq needs that, because it
+// only asks the server to cancel, and then keeps reading. Its Close is safe during such a read.
+func interrupterOf(connection *sql.Conn) func() {
+	raw := driverConnectionOf(connection)
 	return func() {
 		if pgx := pgConnOf(raw); pgx != nil {
 			_ = pgx.Conn().Close()

@@ -146,7 +146,12 @@ func (e *exchange) open(
 		Action:       actionOf(r),
 		fingerprints: hashes,
 	})
-	opened, err := holder.open(e.hangUp.client)
+	open := func() (reply, error) { return holder.open(e.hangUp.client) }
+	opened, err := e.once.await(r.Context(), open, func(late reply) {
+		if late.next == "run" {
+			holder.free()
+		}
+	})
 	if err != nil {
 		return nil, report.failure(err)
 	}
@@ -246,7 +251,7 @@ func (a *attempt) finish(e *exchange, result *claimResult, hasReturned bool) {
 			"outcome_unknown. Call WriteHeader, or put WrapServer around your framework")
 	}
 
-	closed := a.close(ending)
+	closed := a.closeInTime(e.once, ending)
 	if !e.isOutermost && ending.Status < 400 {
 		e.once.logEarlySuccess(a, e.hangUp.client.Err() != nil)
 	}

@@ -39,11 +39,20 @@ type Options struct {
 	// After that, the statement is repeated on a new connection. By default, the first try gets 4
 	// seconds and the next one 30, or 10 if a finished response is waiting.
 	//
+	// Those defaults never end a statement that commits, because it may be waiting for a
+	// synchronous standby. A second after the request's deadline, the client gets a 503 and the
+	// commit continues. In at-most-once mode, a finished response leaves after 15 seconds instead.
+	//
+	// An explicit DatabaseTimeout also ends commits, by closing the socket. Do not set it if you
+	// use pgx and a synchronous standby: pgx cancels the statement of any connection that it loses,
+	// and a cancelled commit succeeds without the standby.
+	//
 	// In one-transaction mode, the statements after the claim get 30 seconds by default. If the
 	// reply to COMMIT is lost, the package asks on a new connection whether it succeeded.
 	//
-	// lib/pq cannot be interrupted while it logs in or while its socket buffer is full, so set
-	// connect_timeout and, for large responses, TCP_USER_TIMEOUT in its dialer.
+	// With pgx on Linux, the package makes TCP notice a host that vanishes during a commit. With
+	// lib/pq, or a wrapped driver or socket, set TCP_USER_TIMEOUT in the dialer. lib/pq also needs
+	// connect_timeout, because it cannot be interrupted while it logs in.
 	DatabaseTimeout time.Duration
 
 	// OnEvent gets each event, for your metrics and alerts. It can be called after the response has

@@ -65,6 +65,11 @@ func helpsLater(err error) bool {
 		hasState(err, "40001", "40P01", "55P03", "25P03", "25P04", "25006", "IK001", "53", "57")
 }
 
+// isBusy reports a lock, a time limit, or a full server or pool, none of which is an outage.
+func isBusy(err error) bool {
+	return errors.Is(err, errNoReply) || hasState(err, "55P03", "57014", "53300")
+}
+
 // haveMoved reports whether our functions are no longer in the schema where they were.
 func haveMoved(err error) bool {
 	return hasState(err, "42883", "3F000")

@@ -1,4 +1,4 @@
-// An open transaction of database/sql or pgx, in which each of our own statements has a deadline.
+// An open transaction of database/sql or pgx, and the deadlines of our own statements in it.
 
 package idempotency
 
@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 )
 
@@ -17,8 +18,9 @@ type session struct {
 	exec             func(ctx context.Context, statement string) error
 	commit, rollback func(context.Context) error
 
-	interrupt func() // closes the socket, even during a statement
-	release   func() // returns the connection, unless the end of the transaction does that
+	socket    net.Conn // nil unless the driver is pgx
+	interrupt func()   // closes the socket, even during a statement
+	release   func()   // returns the connection, unless the end of the transaction does that
 
 	log                   logger
 	isDiscarded, isSilent bool
@@ -43,6 +45,7 @@ func beginSQL(
 		return nil, err
 	}
 	s := &session{log: from.log, interrupt: interrupterOf(connection)}
+	s.socket = socketOf(driverConnectionOf(connection))
 	s.release = func() {
 		if s.isDiscarded {
 			destroy(connection)
@@ -90,9 +93,8 @@ func beginPgx[Tx nativeTx[Row, Tag], Row nativeRow, Tag any](
 	if err != nil {
 		return nil, err
 	}
-	if pgx := pgConnOf(tx); pgx != nil {
-		socket := pgx.Conn()
-		s.interrupt = func() { _ = socket.Close() }
+	if s.socket = socketOf(tx); s.socket != nil {
+		s.interrupt = func() { _ = s.socket.Close() }
 	}
 	s.tx, s.commit, s.rollback = tx, tx.Commit, tx.Rollback
 	s.queryRow = func(ctx context.Context, statement string, arguments ...any) nativeRow {
@@ -117,15 +119,29 @@ func (s *session) within(limit time.Duration, statement func(context.Context) er
 	if !interruption.Stop() {
 		s.isDiscarded = true
 	}
+	if err != nil && ctx.Err() != nil && !hasTransactionEnded(err) {
+		err = fmt.Errorf("%w: waited %v", errNoReply, limit)
+	}
+	return s.failureOf(err)
+}
+
+// awaitCommit has no deadline. After the limit, or the end of the request, TCP checks on the host.
+func (s *session) awaitCommit(request context.Context, limit time.Duration) error {
+	patient, cancel := context.WithTimeout(request, limit)
+	defer cancel()
+	commit := func() error { return s.commit(context.Background()) }
+	return s.failureOf(awaitCommit(patient, s.socket, commit))
+}
+
+func (s *session) failureOf(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case hasTransactionEnded(err):
 		return errEndedByHandler
-	case ctx.Err() != nil:
+	case errors.Is(err, errNoReply):
 		s.isSilent = true
 		s.discard()
-		err = fmt.Errorf("%w: waited %v", errNoReply, limit)
 	}
 	failure := &databaseError{cause: err, wasSent: true}
 	if isConnectionLost(failure) {

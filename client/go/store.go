@@ -151,7 +151,7 @@ func (s *store) call(
 	if err != nil {
 		return nil, err
 	}
-	allowed := patience{timeout: timeout}
+	allowed := patience{timeout: timeout, awaitsCommit: s.timeout <= 0}
 	if statement == openKey || statement == markKey {
 		allowed.keyWait = found.waitLimit
 	}

@@ -81,7 +81,7 @@ func (t *transaction) openAfter(previous any) (opened reply, err error) {
 			if err != nil || opened.next != "commit_and_again" {
 				return err
 			}
-			if err := t.session.within(timeout, t.session.commit); err != nil {
+			if err := t.sendCommit(context.Background(), timeout); err != nil {
 				return err
 			}
 		}
@@ -146,7 +146,7 @@ func (t *transaction) close(handler context.Context, end ending) (reply, error) 
 	case handler.Err() != nil:
 		return reply{}, temporaryError{handler.Err()}
 	}
-	return t.commit(closed)
+	return t.commit(handler, closed)
 }
 
 func (t *transaction) closeKey(end ending) (reply, error) {
@@ -166,8 +166,8 @@ func (t *transaction) closeKey(end ending) (reply, error) {
 }
 
 // commit asks on a new connection what has become of a COMMIT without a reply.
-func (t *transaction) commit(closed reply) (reply, error) {
-	err := t.session.within(t.timeout(), t.session.commit)
+func (t *transaction) commit(handler context.Context, closed reply) (reply, error) {
+	err := t.sendCommit(handler, t.timeout())
 	if isConnectionLost(err) {
 		closed, err = t.openAfter(t.claim.text)
 	}
@@ -180,6 +180,14 @@ func (t *transaction) commit(closed reply) (reply, error) {
 		closed.next = "stored"
 	}
 	return closed, nil
+}
+
+// sendCommit has a deadline only if the application has set Options.DatabaseTimeout.
+func (t *transaction) sendCommit(request context.Context, limit time.Duration) error {
+	if t.store.timeout > 0 {
+		return t.session.within(limit, t.session.commit)
+	}
+	return t.session.awaitCommit(request, limit)
 }
 
 func (t *transaction) call(limit time.Duration, statement string, arguments ...any) (reply, error) {

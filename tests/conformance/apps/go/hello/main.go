@@ -4,7 +4,9 @@
 package main
 
 import (
+	"context"
 	"database/sql"
+	"database/sql/driver"
 	"flag"
 	"fmt"
 	"log"
@@ -49,7 +51,14 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	connector := stdlib.GetConnector(*config) // your own pool is sql.OpenDB(connector) too
+	dropReadOnly := stdlib.OptionResetSession(func(_ context.Context, c *pgx.Conn) error {
+		status := c.PgConn().ParameterStatus
+		if status("default_transaction_read_only") == "on" || status("in_hot_standby") == "on" {
+			return driver.ErrBadConn
+		}
+		return nil
+	})
+	connector := stdlib.GetConnector(*config, dropReadOnly) // open your own pool with it too
 
 	keys := sql.OpenDB(connector)
 	keys.SetMaxOpenConns(2)

@@ -1,0 +1,84 @@
+// How to wait for a commit, which is slow while a synchronous standby is away. A cancel request
+// would let it succeed without that standby, and pgx sends one even if we only close its socket.
+// So a request may stop waiting, but the connection is left alone.
+
+package idempotency
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+)
+
+// overtime lets a healthy statement finish although the request's deadline has just passed.
+const overtime = time.Second
+
+var errOutOfTime = temporaryError{fmt.Errorf("%w: the request's time is up", errNoReply)}
+
+// awaitCommit runs a statement that commits, without a deadline. Once the context patient has
+// ended, TCP checks that the server's host still exists. The socket is nil unless it is pgx's.
+func awaitCommit(patient context.Context, socket net.Conn, commit func() error) error {
+	stopProbing := make(chan func(), 1)
+	isInTime := context.AfterFunc(patient, func() { stopProbing <- probe(socket) })
+	err := commit()
+	if !isInTime() {
+		(<-stopProbing)()
+	}
+	if hasHostVanished(err) {
+		return fmt.Errorf("%w: %v", errNoReply, err)
+	}
+	return err
+}
+
+// await returns the result of work, or errOutOfTime soon after the context's deadline. In that
+// case work continues, and ifLate gets its reply if it succeeds.
+func (once *AtMostOnce) await(
+	ctx context.Context, work func() (reply, error), ifLate func(reply),
+) (reply, error) {
+	deadline, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
+		return work()
+	}
+	results, abandoned := make(chan workResult), make(chan struct{})
+	once.running.Add(1)
+	go func() {
+		defer once.running.Add(-1)
+		result := resultOfWork(work)
+		select {
+		case results <- result:
+		case <-abandoned:
+			if result.panicked != nil {
+				once.log.warn(fmt.Sprint("a statement has panicked: ", result.panicked))
+			} else if result.err == nil {
+				ifLate(result.reply)
+			}
+		}
+	}()
+
+	timer := time.NewTimer(max(time.Until(deadline), 0) + overtime)
+	defer timer.Stop()
+	select {
+	case result := <-results:
+		if result.panicked != nil {
+			panic(result.panicked)
+		}
+		return result.reply, result.err
+	case <-timer.C:
+		close(abandoned)
+		return reply{}, errOutOfTime
+	}
+}
+
+type workResult struct {
+	reply    reply
+	err      error
+	panicked any
+}
+
+// resultOfWork catches a panic, as in a hook of the driver, which would otherwise end the process.
+func resultOfWork(work func() (reply, error)) (result workResult) {
+	defer func() { result.panicked = recover() }()
+	result.reply, result.err = work()
+	return result
+}
