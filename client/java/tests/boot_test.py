@@ -158,6 +158,13 @@ def test_keys_follow_rotated_credentials(tmp_path: Path) -> None:
         t.wait_until(takes_an_order, "an order as the new role")
 
 
+def test_handlers_follow_the_keys_after_a_switchover(service: Service, t: Trial) -> None:
+    expect_fresh(post(t, "/orders", key=new_key(), **AN_ORDER))
+    service.proxy.turn_read_only()
+    t.wait_until(lambda: post(t, "/orders", **AN_ORDER).status != 503, "a claim")
+    assert post(t, "/orders", **AN_ORDER).status == 201
+
+
 def test_misspelt_property_stops_the_start(tmp_path: Path) -> None:
     with pytest.raises(ChildProcessError, match="idempotency.one-time-secrets"):
         with shop(tmp_path, "idempotency.one-time-secrets=/tokens"):

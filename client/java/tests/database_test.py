@@ -103,6 +103,19 @@ def test_claim_may_wait_longer_than_the_socket_timeout(tmp_path: Path) -> None:
             t.execute("ALTER ROLE service RESET lock_timeout")
 
 
+def test_close_behind_a_lock_leaves_no_backends(tmp_path: Path) -> None:
+    with conformance_service(tmp_path, APPLICATION_TIMEOUT="2") as service, service.trial() as t:
+        t.wait_until(lambda: t.post(script(), OWN, key=new_key()).status == 201, "a connection")
+        with psycopg.connect(dbname="test") as rival:
+            with t.closed_gate():
+                call = t.start(script(GATE), OWN)
+                t.wait_at_gate()
+                rival.execute("LOCK idempotency_keys")
+            call.response()
+            t.wait_until(lambda: not t.waiting("relation"), "a pause between two tries")
+        t.wait_until(lambda: not t.post(script(), OWN).is_in_progress, "the close")
+
+
 def test_database_without_the_functions_gives_500_and_advice(tmp_path: Path) -> None:
     with conformance_service(tmp_path, PGDATABASE="postgres") as service, service.trial() as t:
         expect_problem(t.post(script(), OWN), 500, "internal_error")

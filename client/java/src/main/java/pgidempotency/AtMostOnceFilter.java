@@ -54,8 +54,10 @@ import pgidempotency.internal.Framework.NameSource;
  * {@code request_in_progress}, for five minutes by default. If an old primary stops responding or
  * becomes read-only, the filter repeats its statement on another connection. It waits for the
  * driver's {@code socketTimeout}, or a minute if there is none, plus {@code wait_timeout} when it
- * claims a key. So set a timeout in the JDBC URL that your slowest query can meet. That timeout
- * covers only reading, so sending more than the socket's buffer holds can block until TCP gives up.
+ * claims a key. That minute does not apply to statements that commit, which may be waiting for a
+ * synchronous standby. So set a timeout in the JDBC URL that your slowest query can meet. That
+ * timeout covers only reading, so sending more than the socket's buffer holds can block until TCP
+ * gives up.
  */
 public final class AtMostOnceFilter implements Filter, AutoCloseable {
   private static final Set<String> SAFE_METHODS = Set.of("GET", "HEAD", "OPTIONS", "TRACE");

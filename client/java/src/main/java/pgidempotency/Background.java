@@ -22,7 +22,10 @@ final class Background {
   private final Queue<Job> jobs = new ArrayDeque<>();
   private Thread worker;
 
-  /** Repeats the call until it returns true. After a minute without success, runs giveUp. */
+  /**
+   * Repeats the call until it returns true. After a minute without success, runs giveUp. That
+   * minute starts again whenever PostgreSQL is only busy.
+   */
   void keepTrying(Store.Call<Boolean> call, Runnable giveUp) {
     add(new Job(call, giveUp, System.nanoTime()));
   }
@@ -78,21 +81,25 @@ final class Background {
   private void work() {
     long pause = FIRST_PAUSE_MILLISECONDS;
     for (Job job = takeOrRetire(); job != null; job = takeOrRetire()) {
-      if (succeeds(job)) {
+      if (runOrPutBack(job)) {
         pause = FIRST_PAUSE_MILLISECONDS;
       } else {
-        add(job);
         LockSupport.parkNanos(Duration.ofMillis(pause).toNanos());
         pause = Math.min(2 * pause, LONGEST_PAUSE_MILLISECONDS);
       }
     }
   }
 
-  private static boolean succeeds(Job job) {
+  /** Returns whether the job is done. */
+  private boolean runOrPutBack(Job job) {
     try {
-      return job.call().run();
+      if (job.call().run()) {
+        return true;
+      }
+      add(job);
     } catch (Failure failure) { // the request has logged its first failure
-      return false;
+      add(failure.isBusy() ? new Job(job.call(), job.giveUp(), System.nanoTime()) : job);
     }
+    return false;
   }
 }

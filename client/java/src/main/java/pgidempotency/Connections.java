@@ -7,6 +7,7 @@ import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Queue;
 import javax.sql.DataSource;
+import pgidempotency.internal.CopiedPool;
 import pgidempotency.internal.Transaction;
 
 /**
@@ -21,27 +22,55 @@ final class Connections {
     T runOn(Connection connection) throws SQLException;
   }
 
+  /**
+   * Why a healthy server may reply late: it can spend keyWait on waiting for a key, and a statement
+   * that commits can wait for a synchronous standby for any time.
+   */
+  record Patience(Duration keyWait, boolean commits) {
+    static final Patience READ = new Patience(Duration.ZERO, false);
+
+    /** As in JDBC, timeouts are in milliseconds, and 0 means none. */
+    int timeoutGiven(int socketTimeout) {
+      if (socketTimeout == 0 && commits) {
+        return 0;
+      }
+      long limit = socketTimeout == 0 ? Transaction.DEFAULT_TIMEOUT.toMillis() : socketTimeout;
+      return (int) Math.min(limit + keyWait.toMillis(), Integer.MAX_VALUE);
+    }
+  }
+
   private final DataSource pool;
   private final Log log;
   private final Queue<Long> recentDiscards = new ArrayDeque<>(); // values of System.nanoTime()
+  private volatile boolean wasReadOnly;
 
   Connections(DataSource pool, Log log) {
     this.pool = pool;
     this.log = log;
   }
 
-  /** Runs the work in autocommit. PostgreSQL may spend keyWait on waiting for a key. */
-  <T> T use(Duration keyWait, Work<T> work) throws Failure {
+  /** Runs the work in autocommit. */
+  <T> T use(Patience patience, Work<T> work) throws Failure {
     boolean hasConnected = false;
     try (Connection connection = pool.getConnection()) {
       hasConnected = true;
-      return use(
-          connection,
-          keyWait,
-          own -> {
-            own.setAutoCommit(true);
-            return work.runOn(own);
-          });
+      T result =
+          use(
+              connection,
+              patience,
+              own -> {
+                own.setAutoCommit(true);
+                return work.runOn(own);
+              });
+      if (wasReadOnly && patience.commits()) {
+        finishSwitchover();
+      }
+      return result;
+    } catch (Failure failure) {
+      if (failure.isReadOnly()) {
+        wasReadOnly = true;
+      }
+      throw failure;
     } catch (SQLException error) {
       throw new Failure(error, hasConnected);
     } catch (RuntimeException error) { // some pools report a failed start in this way
@@ -49,25 +78,33 @@ final class Connections {
     }
   }
 
+  /**
+   * We can write again, but the application's sessions are probably still read-only, so each
+   * handler would fail under a marked key. Any earlier, their replacements could be read-only too.
+   */
+  private synchronized void finishSwitchover() {
+    if (wasReadOnly && pool instanceof CopiedPool copy) {
+      copy.renewOriginal();
+    }
+    wasReadOnly = false;
+  }
+
   /** Runs the work on the caller's connection, in its transaction if it has one. */
-  <T> T use(Connection connection, Duration keyWait, Work<T> work) throws Failure {
+  <T> T use(Connection connection, Patience patience, Work<T> work) throws Failure {
     try {
       if (connection.isClosed()) { // Hikari would report this without a SQLSTATE
         throw new SQLException("The connection is closed.", "08003");
       }
-      return runWithDeadline(connection, keyWait, work);
+      return runWithDeadline(connection, patience, work);
     } catch (SQLException error) {
       throw discardIfUseless(connection, error);
     }
   }
 
-  private static <T> T runWithDeadline(Connection connection, Duration keyWait, Work<T> work)
+  private static <T> T runWithDeadline(Connection connection, Patience patience, Work<T> work)
       throws SQLException {
     int socketTimeout = connection.getNetworkTimeout();
-    long limit =
-        (socketTimeout == 0 ? Transaction.DEFAULT_TIMEOUT.toMillis() : socketTimeout)
-            + keyWait.toMillis();
-    connection.setNetworkTimeout(Runnable::run, (int) Math.min(limit, Integer.MAX_VALUE));
+    connection.setNetworkTimeout(Runnable::run, patience.timeoutGiven(socketTimeout));
     try {
       return work.runOn(connection);
     } finally {

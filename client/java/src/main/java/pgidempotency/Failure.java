@@ -1,5 +1,6 @@
 package pgidempotency;
 
+import java.net.SocketTimeoutException;
 import java.sql.SQLException;
 import java.sql.SQLTransientConnectionException;
 import java.util.ArrayList;
@@ -83,6 +84,18 @@ final class Failure extends Exception {
   /** Whether a later request can succeed although nobody has changed anything. */
   boolean isTemporary() {
     return isWorthRepeating() || is("(08|53|57)...|25P0[34]|25006|IK001");
+  }
+
+  /** Whether the cause is a lock, a time limit, or a full server or pool, and not an outage. */
+  boolean isBusy() {
+    if (!(getCause() instanceof SQLException error)) {
+      return false;
+    }
+    // If Hikari cannot connect, its timeout has the driver's error as the cause.
+    boolean isPoolFull =
+        error instanceof SQLTransientConnectionException && error.getCause() == null;
+    boolean isLate = isLostReply() && error.getCause() instanceof SocketTimeoutException;
+    return isPoolFull || isLate || String.valueOf(error.getSQLState()).matches("55P03|57014|53300");
   }
 
   /** Whether a function has refused an argument, as an older one does with a new member. */

@@ -8,6 +8,7 @@ import java.time.Duration;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeMap;
+import pgidempotency.Connections.Patience;
 
 /** The SQL calls. Outside of a transaction, each commits by itself, and is safe to repeat. */
 final class Store {
@@ -57,7 +58,7 @@ final class Store {
 
   /** Fails if the transaction has been aborted. */
   void ping() throws Failure {
-    query(Duration.ZERO, "SELECT 1", row -> true);
+    query(Patience.READ, "SELECT 1", row -> true);
   }
 
   Reply open(Map<String, Object> request) throws Failure {
@@ -68,7 +69,7 @@ final class Store {
   Reply open(Map<String, Object> request, Reply.Claim previous) throws Failure {
     String sql = SELECT_REPLY + "%s.idempotency_open(?::jsonb, ?::json)";
     return call(
-        keyWait(),
+        forWrite(keyWait()),
         sql,
         Store::replyIn,
         Json.of(request),
@@ -81,12 +82,39 @@ final class Store {
         SELECT %s.idempotency_mark(principal_id, key, attempt, true)
         FROM json_to_record(?::json) AS claim (principal_id uuid, key uuid, attempt uuid)
         """;
-    call(keyWait(), sql, row -> row.getBoolean(1), claim.json());
+    call(forWrite(keyWait()), sql, row -> row.getBoolean(1), claim.json());
   }
 
   Reply close(Reply.Claim claim, Map<String, Object> response, byte[] body) throws Failure {
-    String sql = SELECT_REPLY + "%s.idempotency_close(?::json, ?::jsonb, ?::bytea)";
-    return call(Duration.ZERO, sql, Store::replyIn, claim.json(), Json.of(response), body);
+    // As part of an argument, the setting comes before the call, and needs no round trip.
+    String sql =
+        """
+        %s.idempotency_close(
+          (SELECT ?::json FROM set_config('lock_timeout',
+            coalesce(nullif(current_setting('lock_timeout'), '0'), ?::text), true)),
+          ?::jsonb, ?::bytea)
+        """;
+    Connections.Work<Integer> lockTimeout = this::lockTimeoutOfClose;
+    return call(
+        forWrite(Duration.ZERO),
+        SELECT_REPLY + sql,
+        Store::replyIn,
+        claim.json(),
+        lockTimeout,
+        Json.of(response),
+        body);
+  }
+
+  /**
+   * PostgreSQL has to give up before the socket timeout, or each try would leave a backend behind.
+   * The handler's transaction has its locks already, and keeps its settings.
+   */
+  private int lockTimeoutOfClose(Connection connection) throws SQLException {
+    return transaction == null ? connection.getNetworkTimeout() / 2 : 0;
+  }
+
+  private Patience forWrite(Duration keyWait) {
+    return new Patience(keyWait, transaction == null);
   }
 
   /** How long a retry waits for the attempt that holds its key. */
@@ -96,7 +124,7 @@ final class Store {
         SELECT 1000 * date_part('epoch', coalesce(nullif(current_setting('lock_timeout'), '0'),
           %s.idempotency_setting('wait_timeout'))::interval)
         """;
-    cache.waitLimit = call(Duration.ZERO, sql, row -> Duration.ofMillis((long) row.getDouble(1)));
+    cache.waitLimit = call(Patience.READ, sql, row -> Duration.ofMillis((long) row.getDouble(1)));
     return cache.waitLimit;
   }
 
@@ -109,7 +137,7 @@ final class Store {
   String errorUrl() throws Failure {
     if (cache.errorUrl == null) {
       String sql = "SELECT %s.idempotency_setting('error_url')";
-      cache.errorUrl = call(Duration.ZERO, sql, row -> row.getString(1));
+      cache.errorUrl = call(Patience.READ, sql, row -> row.getString(1));
     }
     return cache.errorUrl;
   }
@@ -128,7 +156,7 @@ final class Store {
   }
 
   /** Runs a statement in which %s stands for the schema of our functions. */
-  private <T> T call(Duration keyWait, String sql, RowReader<T> reader, Object... values)
+  private <T> T call(Patience patience, String sql, RowReader<T> reader, Object... values)
       throws Failure {
     Installation known = cache.installation;
     if (known == null) {
@@ -136,7 +164,7 @@ final class Store {
       cache.installation = known;
     }
     try {
-      return query(keyWait, sql.formatted(known.schema()), reader, values);
+      return query(patience, sql.formatted(known.schema()), reader, values);
     } catch (Failure failure) {
       if (failure.is("42883|3F000")) { // the functions have been moved or dropped
         cache.installation = null;
@@ -149,7 +177,7 @@ final class Store {
     requirePostgreSql();
     Installation found =
         query(
-            Duration.ZERO,
+            Patience.READ,
             FIND_SCHEMA,
             row ->
                 new Installation(
@@ -166,7 +194,7 @@ final class Store {
   /** Many applications run their tests on H2. */
   private void requirePostgreSql() throws Failure {
     String product =
-        use(Duration.ZERO, connection -> connection.getMetaData().getDatabaseProductName());
+        use(Patience.READ, connection -> connection.getMetaData().getDatabaseProductName());
     if (EMBEDDED_DATABASES.contains(product)) {
       throw new Failure(
           "pg_idempotency needs PostgreSQL, but the database is "
@@ -184,14 +212,18 @@ final class Store {
   }
 
   /** Returns the first row, or null if there is none. */
-  private <T> T query(Duration keyWait, String sql, RowReader<T> reader, Object... values)
+  private <T> T query(Patience patience, String sql, RowReader<T> reader, Object... values)
       throws Failure {
     return use(
-        keyWait,
+        patience,
         connection -> {
           try (PreparedStatement statement = connection.prepareStatement(sql)) {
             for (int index = 0; index < values.length; index++) {
-              statement.setObject(index + 1, values[index]);
+              Object value = values[index];
+              if (value instanceof Connections.Work<?> dependsOnConnection) {
+                value = dependsOnConnection.runOn(connection);
+              }
+              statement.setObject(index + 1, value);
             }
             ResultSet rows = statement.executeQuery();
             return rows.next() ? reader.read(rows) : null;
@@ -199,10 +231,10 @@ final class Store {
         });
   }
 
-  private <T> T use(Duration keyWait, Connections.Work<T> work) throws Failure {
+  private <T> T use(Patience patience, Connections.Work<T> work) throws Failure {
     return transaction == null
-        ? connections.use(keyWait, work)
-        : connections.use(transaction, keyWait, work);
+        ? connections.use(patience, work)
+        : connections.use(transaction, patience, work);
   }
 
   /** What we have learned about the database. */

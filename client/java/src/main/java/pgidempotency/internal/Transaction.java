@@ -6,7 +6,9 @@ import java.util.concurrent.Callable;
 
 /** An open transaction of the application's framework, which the handler joins on this thread. */
 public interface Transaction extends AutoCloseable {
-  /** How long we wait for PostgreSQL if the application has no socket timeout. */
+  /**
+   * How long we wait for PostgreSQL, except for a commit, if the application has no socket timeout.
+   */
   Duration DEFAULT_TIMEOUT = Duration.ofMinutes(1);
 
   /** {@return the transaction's connection, which the caller must not close} */

@@ -6,12 +6,13 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Objects;
 import java.util.concurrent.atomic.AtomicReference;
+import pgidempotency.internal.CopiedPool;
 
 /**
  * A copy of the application's pool. It keeps asking the original for its credentials and lifetimes,
  * because an application can change those while it runs, as it does with Vault or IAM tokens.
  */
-final class FollowingPool extends HikariDataSource {
+final class FollowingPool extends HikariDataSource implements CopiedPool {
   private final HikariDataSource original;
   private final AtomicReference<String> lastRole = new AtomicReference<>();
 
@@ -28,6 +29,13 @@ final class FollowingPool extends HikariDataSource {
       getHikariPoolMXBean().softEvictConnections();
     }
     return super.getConnection();
+  }
+
+  @Override
+  public void renewOriginal() {
+    if (original.isRunning()) {
+      original.getHikariPoolMXBean().softEvictConnections();
+    }
   }
 
   @Override

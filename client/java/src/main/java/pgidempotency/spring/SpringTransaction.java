@@ -23,6 +23,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   private Throwable exception;
   private boolean wasSuspended;
   private boolean hasOwnTimeout;
+  private boolean isCommitting;
   private boolean hasCommitted;
   private boolean isLost;
 
@@ -85,7 +86,12 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   @Override
   public void commitIf(Callable<Boolean> lastStep) {
-    TransactionSynchronizationManager.registerSynchronization(new LastStep(status, lastStep));
+    Callable<Boolean> step =
+        () -> {
+          isCommitting = lastStep.call();
+          return isCommitting;
+        };
+    TransactionSynchronizationManager.registerSynchronization(new LastStep(status, step));
     try {
       manager.commit(status);
     } catch (Veto veto) {
@@ -124,11 +130,14 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
     wasSuspended = true;
   }
 
-  /** Gives COMMIT and ROLLBACK a deadline, because a server can go silent in a failover. */
+  /**
+   * Gives ROLLBACK a deadline, because a server can go silent in a failover. COMMIT gets none,
+   * because it may be waiting for a synchronous standby.
+   */
   @Override
   public void beforeCompletion() {
     try {
-      if (connection.getNetworkTimeout() == 0) {
+      if (!isCommitting && connection.getNetworkTimeout() == 0) {
         connection.setNetworkTimeout(Runnable::run, (int) DEFAULT_TIMEOUT.toMillis());
         hasOwnTimeout = true;
       }
