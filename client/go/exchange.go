@@ -139,7 +139,7 @@ func (e *exchange) open(
 		e.once.logEmptyBody(r)
 	}
 
-	holder := e.newHolder(report, rules, opening{
+	holder := e.newHolder(r, report, rules, opening{
 		sender:       from,
 		Key:          keyOf(r),
 		KeyFormat:    "text",
@@ -167,7 +167,9 @@ func (e *exchange) open(
 	return holder, reply{}
 }
 
-func (e *exchange) newHolder(report reporter, rules Rules, request opening) holder {
+func (e *exchange) newHolder(
+	r *http.Request, report reporter, rules Rules, request opening,
+) holder {
 	once := e.once
 	if rules.TTL != 0 {
 		request.TTL = fmt.Sprintf("%f seconds", rules.TTL.Seconds())
@@ -182,6 +184,7 @@ func (e *exchange) newHolder(report reporter, rules Rules, request opening) hold
 		store: &once.store, turns: &once.turns, report: report, opening: request,
 		database: rules.Atomic,
 	}
+	t.deadline, _ = r.Context().Deadline()
 	e.transaction.Store(t)
 	return t
 }

@@ -20,6 +20,7 @@ type transaction struct {
 	report   reporter
 	opening  opening
 	database Database
+	deadline time.Time // of the request, or zero
 
 	installation *installation
 	claim        *claim
@@ -95,7 +96,8 @@ func (t *transaction) tryToOpen(timeout time.Duration, previous any) (opened rep
 	if t.installation, err = t.store.knownInstallation(timeout); err != nil {
 		return reply{}, err
 	}
-	if t.session, err = t.database.beginForKey(timeout, &t.store.connections); err != nil {
+	t.session, err = t.database.beginForKey(t.timeToBegin(timeout), &t.store.connections)
+	if err != nil {
 		return reply{}, err
 	}
 	opened, err = t.call(timeout+t.installation.waitLimit, reopenKey, asJSON(t.opening), previous)
@@ -103,6 +105,15 @@ func (t *transaction) tryToOpen(timeout time.Duration, previous any) (opened rep
 		err = t.session.leaveReadOnly(&t.store.connections, err)
 	}
 	return opened, err
+}
+
+// timeToBegin follows the request's deadline. We cannot discard the idle connections of a pgxpool,
+// so after a failover, each of them would cost the long timeout of a second try.
+func (t *transaction) timeToBegin(timeout time.Duration) time.Duration {
+	if t.deadline.IsZero() {
+		return timeout
+	}
+	return min(timeout, max(time.Until(t.deadline), firstTimeout))
 }
 
 // free rolls back what has not committed, and lets the next retry have the key.
