@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import knex from 'knex';
+import pg from 'pg';
 import { newPool, service, signal } from './own_commits.mjs';
 import { sqlRow } from './support.mjs';
 
@@ -55,6 +56,16 @@ for (const atomic of [true, false]) {
     assert.deepEqual([await response, await retry, discards], ['201', '201 replay', 0]);
   });
 
+  test(`atomic: ${atomic}: a session can end together with its login`, async (t) => {
+    const pool = new pg.Pool().on('error', () => {});
+    t.after(() => pool.end());
+    const { send } = service(({ write }) => write(), { pool, atomic });
+    pool.once('acquire', ({ connection }) =>
+      process.nextTick(() => connection.stream.destroy(new Error('the session has ended'))),
+    );
+    assert.equal(await send(), '201');
+  });
+
   test(`atomic: ${atomic}: a read-only connection of Knex is replaced`, async (t) => {
     const db = newKnex(t, { connection: {} });
     await db.raw(TURN_READ_ONLY);
@@ -75,7 +86,8 @@ test('a reply that arrives while the event loop is blocked is in time', async ()
   assert.deepEqual([await send(), client.connection.stream.destroyed], ['201 replay', false]);
 });
 
-test('a request ends if its handler has dropped a client with a silent query', async () => {
+test('a request ends if its handler has dropped a client with a silent query', async (t) => {
+  const log = t.mock.method(console, 'error', () => {});
   const drop = async ({ pool }) => {
     const client = await pool.connect();
     silence(client);
@@ -86,6 +98,7 @@ test('a request ends if its handler has dropped a client with a silent query', a
   };
   const { send, runs } = service(drop, { pool: newPool(LONG_WAIT), atomic: true });
   assert.deepEqual([await send(), runs()], ['503 service_unavailable', 1]);
+  assert.match(log.mock.calls.map((call) => call.arguments[0]).join(), /statement_timeout/);
 });
 
 test('pool.query() drops a read-only connection in a transaction without a key', async () => {
