@@ -7,6 +7,8 @@ from typing import Iterator
 
 clock = time.monotonic
 
+_MISSED_DEADLINE = "pg_idempotency_missed_deadline"  # an attribute of an error
+
 
 def now() -> float:
     """The clock for the length of an attempt. Tests replace clock."""
@@ -43,6 +45,7 @@ class DatabaseFailure(Exception):
         self.sqlstate = sqlstate_of(error)
         self.is_lost = is_lost  # the connection is gone
         self.has_stale_plan = any(_is_stale_plan(cause) for cause in _causes_of(error))
+        self.has_missed_deadline = any(_MISSED_DEADLINE in vars(one) for one in _causes_of(error))
         self.during_commit = False
         self.is_discarded = False  # we close the connection, because it is read-only
         self.noticed_at = now()
@@ -56,6 +59,12 @@ class DatabaseFailure(Exception):
         while error is not None and error is not self.error:
             error = error.__cause__ or error.__context__
         return error is not None
+
+
+def note_missed_deadline(error: BaseException) -> BaseException:
+    """The error keeps its class, because that tells an ORM to discard the connection."""
+    setattr(error, _MISSED_DEADLINE, True)
+    return error
 
 
 def sqlstate_of(error: BaseException) -> str | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import random
+import re
 
 from pg_idempotency.failure import DatabaseFailure
 
@@ -15,6 +16,9 @@ CONFLICTS = ("40001", "40P01", "55P03")
 LOST_CONNECTION = ("08006", "57P01", "57P02", "57P03", "57P04", "57P05")
 # A later retry may succeed. One at once would wait too long again, or only add load.
 UNAVAILABLE = (*TIME_LIMITS, "25006", "IK001", "08", "53", "57")
+BUSY = ("55P03", "57014", "53300")
+# Neither a login that libpq reports as refused nor SQLAlchemy's full pool has a SQLSTATE.
+NO_FREE_CONNECTION = re.compile("too many (clients|connections)|connection slots|QueuePool limit")
 
 
 class Decision(enum.Enum):
@@ -39,6 +43,13 @@ def decide(failure: DatabaseFailure) -> Decision:
 def is_loss(failure: DatabaseFailure) -> bool:
     """Whether the connection is gone. A driver can learn that later than the SQLSTATE."""
     return failure.is_lost or failure.sqlstate in LOST_CONNECTION
+
+
+def is_busy(failure: DatabaseFailure) -> bool:
+    """Whether the cause is a lock, a time limit or a lack of connections, and so no outage."""
+    if failure.sqlstate:
+        return failure.sqlstate in BUSY
+    return failure.has_missed_deadline or bool(NO_FREE_CONNECTION.search(str(failure)))
 
 
 def pause_after(attempt: int) -> float:

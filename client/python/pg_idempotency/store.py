@@ -60,7 +60,11 @@ CLOSE = f"""
 SELECT next, status, {RESULT % "headers"}, body
 FROM {{schema}}.idempotency_close(
   CAST({ARGUMENT % "claim"} AS json), CAST({ARGUMENT % "response"} AS jsonb),
-  CAST(:body AS bytea))"""
+  {{body}})"""
+BODY = "CAST(:body AS bytea)"
+# An argument is evaluated before the call, so the setting needs no statement of its own.
+BODY_AFTER_LOCK_TIMEOUT = f"""CASE
+  WHEN pg_catalog.set_config('lock_timeout', '{{:.0f}}ms', true) IS NOT NULL THEN {BODY} END"""
 SHORT_LOCK_TIMEOUT = "pg_catalog.set_config('lock_timeout', '200ms', true) IS NOT NULL"
 
 # A member of a request that only _open_with reads. The server does not get it.
@@ -216,8 +220,10 @@ class Store:
             unless_locked=f"SELECT 1 WHERE CASE WHEN {SHORT_LOCK_TIMEOUT} THEN {call}, true) END",
         )
 
-    def close(self, query: Query, claim: str, facts: Facts) -> Reply:
-        statement = CLOSE.format(schema=self._last_schema)
+    def close(self, query: Query, claim: str, facts: Facts, limits_locks: bool = False) -> Reply:
+        """With limits_locks, a wait for a lock fails after wait_timeout."""
+        body = BODY_AFTER_LOCK_TIMEOUT.format(1000 * self.wait_timeout) if limits_locks else BODY
+        statement = CLOSE.format(schema=self._last_schema, body=body)
         values = {
             "claim": _argument(claim),
             "response": _argument(facts.members),
@@ -231,18 +237,20 @@ class Store:
             self._check_grant(error)
             raise
 
-    def close_attempt(self, query: Query, claim: str, facts: Facts) -> Reply:
+    def close_attempt(
+        self, query: Query, claim: str, facts: Facts, limits_locks: bool = False
+    ) -> Reply:
         """Closes a request with own commits, where each query has a transaction of its own."""
         # PostgreSQL logs a statement that it refuses, and psycopg 2 writes the body into its text.
         # So we do not even try with a database before 1.7, whose claims have no fingerprint.
         if "fingerprint" in json.loads(claim):
             try:
-                return self.close(query, claim, facts)
+                return self.close(query, claim, facts, limits_locks)
             except Exception as error:  # a pooler can have old sessions beside new ones
                 if sqlstate_of(error) != INVALID_ARGUMENT or "marked" not in facts.members:
                     raise
         members = {name: one for name, one in facts.members.items() if name not in ABOUT_THE_MARK}
-        return self.close(query, claim, Facts(members, facts.body))
+        return self.close(query, claim, Facts(members, facts.body), limits_locks)
 
     @contextlib.contextmanager
     def _needing_installation(self) -> Iterator[None]:

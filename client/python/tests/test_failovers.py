@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import subprocess
+import sys
+import textwrap
 import threading
+import time
 from typing import Any, Callable, Iterator
 
+import asyncpg
 import django.db
 import django.test
+import psycopg2
 import pytest
 from database import effects, new_key, sql
-from own_commits import configured
+from own_commits import configured, wait_until
 from proxy import Fate, Proxy
-from services import PATIENCE, Middleware
+from services import PATIENCE, Middleware, parts_of
 from sqlalchemy import event
 
 from pg_idempotency._sql.watchdog import watchdog
@@ -138,6 +145,111 @@ def test_claim_also_gets_the_time_to_wait_for_a_key(start_impatient: Start, kind
         set_command_timeout(service, TIMEOUT)
     service.handle(write_order)
     assert service.post().status == 201
+
+
+@pytest.fixture
+def rival() -> Iterator[Any]:
+    """A cursor in a transaction of its own."""
+    connection = psycopg2.connect("")
+    yield connection.cursor()
+    connection.close()
+
+
+def test_close_outlasts_a_lock_without_leaving_backends(
+    start_impatient: Start, kind: str, rival: Any, monkeypatch: Any, caplog: Any, server_log: Any
+) -> None:
+    def write_and_lock(context: Any) -> None:
+        context.write("order")
+        rival.execute("LOCK idempotency_keys")
+
+    for name in "CLOSE_SECONDS", "BACKGROUND_SECONDS":
+        monkeypatch.setattr(f"pg_idempotency._own_commits.exchange.{name}", 0)
+    with configured("wait_timeout", "100ms"):
+        service, key = start_impatient(kind, atomic=False), new_key()
+        service.handle(write_and_lock)
+        assert service.post(key).status == 201
+        assert "did not reply" not in caplog.text
+        wait_until(lambda: server_log().count("due to lock timeout") >= 3)
+        rival.connection.rollback()
+        wait_until(lambda: service.post(key).is_replay)
+
+
+@pytest.mark.usefixtures("slow_trigger")
+def test_cancelled_request_sends_no_cancel_request_to_its_commit(
+    start: Start, rival: Any, monkeypatch: Any
+) -> None:
+    async def send_and_cancel() -> None:
+        headers = {"Idempotency-Key": new_key()}
+        call = service.call("POST", f"{service.path}/a", headers, parts_of(b""))
+        request = asyncio.ensure_future(call)
+        while not sql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'advisory'"):
+            await asyncio.sleep(0.01)
+        request.cancel()
+        await asyncio.wait([request])
+        assert request.cancelled()
+
+    def note_cancel(*arguments: Any) -> None:
+        cancels.append(arguments)
+        cancel(*arguments)
+
+    # A cancel request can lose its race with the end of the connection, so we watch the driver.
+    cancels, cancel = [], asyncpg.Connection._cancel_current_command
+    monkeypatch.setattr(asyncpg.Connection, "_cancel_current_command", note_cancel)
+    service = start("fastapi-async")
+    service.handle(lambda context: context.write(new_key()))
+    sql(
+        """CREATE OR REPLACE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
+        CREATE CONSTRAINT TRIGGER slow AFTER UPDATE ON idempotency_keys
+        INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()"""
+    )
+    rival.execute("SELECT pg_advisory_xact_lock(1)")
+    service.wait_for(send_and_cancel())
+    rival.connection.rollback()
+    assert (cancels, service.post().status) == ([], 201)
+
+
+def test_reply_that_arrives_while_the_event_loop_is_blocked_is_in_time(
+    start_impatient: Start,
+) -> None:
+    service = start_impatient("fastapi-async")
+    service.handle(write_order)
+
+    @event.listens_for(service.engine, "before_cursor_execute")
+    def block(connection: Any, cursor: Any, statement: str, *_: Any) -> None:
+        if "idempotency_close" in statement:
+            service.loop.call_soon(time.sleep, TIMEOUT + 0.1)
+
+    assert (service.post().status, service.runs) == (201, 1)
+
+
+def run_with_watchdog(program: str) -> None:
+    imports = "import os, threading, time\nfrom pg_idempotency._sql.watchdog import watchdog\n"
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    command = [sys.executable, "-c", imports + textwrap.dedent(program)]
+    subprocess.run(command, env=environment, check=True, timeout=PATIENCE)
+
+
+def test_frozen_process_gets_time_to_read_its_reply() -> None:
+    run_with_watchdog(
+        """
+        began, is_called = time.monotonic(), threading.Event()
+        watchdog.add(is_called.set, 2)
+        os.system(f"kill -STOP {os.getpid()}; sleep 2.1; kill -CONT {os.getpid()}")
+        is_called.wait()
+        assert time.monotonic() - began > 3
+        """
+    )
+
+
+def test_tests_that_join_threads_or_run_them_inline_do_not_meet_the_watchdog() -> None:
+    run_with_watchdog(
+        """
+        threading.Thread.start = None
+        watchdog.add(print, 3600)
+        assert threading.enumerate() == [threading.main_thread()]
+        """
+    )
 
 
 def test_longer_command_timeout_wins(start: Start) -> None:

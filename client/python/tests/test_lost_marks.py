@@ -207,10 +207,10 @@ def test_hooks_that_wait_for_background_tasks_are_dropped_with_them(service: Any
 def test_close_without_content_still_tells_of_the_mark(service: Any, monkeypatch: Any) -> None:
     close = store.Store.close
 
-    def refuse_content(self: Any, query: Any, claim: str, facts: store.Facts) -> Any:
+    def refuse_content(self: Any, query: Any, claim: str, facts: store.Facts, *rest: Any) -> Any:
         if facts.body is not None:
             query("SELECT 1 / 0", {})
-        return close(self, query, claim, facts)
+        return close(self, query, claim, facts, *rest)
 
     monkeypatch.setattr(store.Store, "close", refuse_content)
     assert after_loss(service, lambda context: context.write("order")) == FREE
@@ -260,7 +260,7 @@ def test_older_database_is_not_told_of_the_mark() -> None:
     told = []
 
     class Store(store.Store):
-        def close(self, query: Any, claim: str, facts: store.Facts) -> Any:
+        def close(self, query: Any, claim: str, facts: store.Facts, *rest: Any) -> Any:
             told.append(facts.members)
 
     facts = store.Facts({"status": 201, "marked": True, "single_commit": True}, None)

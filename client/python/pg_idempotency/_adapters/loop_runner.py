@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import inspect
 from typing import Any, Awaitable, Callable, Coroutine, TypeVar, cast
 
@@ -52,6 +53,22 @@ class LoopRunner(Runner):
 
     async def query(self, function: Callable[[], T]) -> T:
         return cast(T, await self._query(function))
+
+    async def commit(self, function: Callable[[], None], give_up: Callable[[], None]) -> None:
+        """In a cancelled task, an asynchronous driver would send a cancel request.
+
+        The commit would then succeed without its synchronous standby, and a retry get a replay.
+        """
+        if not self._has_async_engine:
+            return await self.query(function)
+        task = asyncio.ensure_future(self.query(function))
+        try:
+            await asyncio.shield(task)
+        except asyncio.CancelledError:
+            give_up()
+            with contextlib.suppress(Exception):
+                await _shielded(task)
+            raise
 
     async def clean_up(self, function: Callable[[], None]) -> None:
         await _shielded(asyncio.ensure_future(self.query(function)))

@@ -46,6 +46,10 @@ class Runner:
         """Runs a function that waits for the database."""
         return function()
 
+    async def commit(self, function: Callable[[], None], give_up: Callable[[], None]) -> None:
+        """query() for a commit. If the request is cancelled, give_up() can end the function."""
+        await self.query(function)
+
     async def clean_up(self, function: Callable[[], None]) -> None:
         """Runs a function to its end, even if the request is cancelled."""
         function()

@@ -1,27 +1,52 @@
 """Destroys a connection on which a statement of ours gets no reply, as after a silent failover.
 
-The statement then fails as on any lost connection. Cancelling it would need a server that replies.
+The statement then fails as on any lost connection. Cancelling it would need a server that replies,
+and would let a commit succeed without its synchronous standby.
 """
 
 from __future__ import annotations
 
 import abc
 import asyncio
+import math
 import socket
-from typing import Any
+import time
+from typing import Any, NamedTuple
 
+from pg_idempotency._sql.countdown import Countdown
 from pg_idempotency._sql.watchdog import watchdog
 
-DEFAULT_TIMEOUT = 60.0  # seconds
+
+class Timeout(NamedTuple):
+    """The option database_timeout."""
+
+    seconds: float
+    is_explicit: bool
+
+
+DEFAULT_TIMEOUT = Timeout(60.0, is_explicit=False)
 SECONDS_TO_NOTICE = 0.1  # that asyncpg gets to report a terminated connection by itself
 
 
-def checked_timeout(seconds: object, option: str = "database_timeout") -> float:
+def checked_timeout(seconds: object, option: str = "database_timeout") -> Timeout:
     if seconds is None:
         return DEFAULT_TIMEOUT
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)) or not seconds > 0:
         raise ValueError(f"{option} must be a positive number of seconds, not {seconds!r}.")
-    return seconds
+    return Timeout(seconds, is_explicit=True)
+
+
+def command_timeout_of(native: Any) -> float | None:
+    """Only a connection of asyncpg can have one."""
+    return getattr(getattr(native, "_config", None), "command_timeout", None)
+
+
+def shut_down_socket(native: Any) -> None:
+    """Another thread may be inside of libpq, so we must not close the connection or its socket."""
+    number = native.fileno()
+    with socket.fromfd(number, socket.AF_INET, socket.SOCK_STREAM) as duplicate:
+        if native.fileno() == number:  # or the number may belong to another socket by now
+            duplicate.shutdown(socket.SHUT_RDWR)
 
 
 class Deadline(abc.ABC):
@@ -48,12 +73,8 @@ class LibpqDeadline(Deadline):
         watchdog.remove(self._destroy)
 
     def _destroy(self) -> None:
-        """Another thread is inside of libpq, so we must not close the connection or its socket."""
-        number = self._native.fileno()
-        with socket.fromfd(number, socket.AF_INET, socket.SOCK_STREAM) as duplicate:
-            if self._native.fileno() == number:  # or the number may belong to another socket by now
-                self.is_missed = True
-                duplicate.shutdown(socket.SHUT_RDWR)
+        self.is_missed = True
+        shut_down_socket(self._native)
 
 
 class AsyncpgDeadline(Deadline):
@@ -66,11 +87,11 @@ class AsyncpgDeadline(Deadline):
     def __init__(self, native: Any, timeout: float, wait_for_key: float) -> None:
         self._native = native
         self._config: Any = getattr(native, "_config", None)
-        command_timeout = getattr(self._config, "command_timeout", None)
+        command_timeout = command_timeout_of(native)
         self.seconds = command_timeout or timeout
         self._loop = asyncio.get_event_loop()
         self._task = asyncio.current_task(self._loop)
-        self._timer = self._loop.call_later(self.seconds, self._expire, wait_for_key)
+        self._wait_for(Countdown(self.seconds), wait_for_key)
         self._replaces_config = bool(command_timeout) and hasattr(self._config, "_replace")
         if self._replaces_config:
             native._config = native._config._replace(command_timeout=None)
@@ -83,11 +104,19 @@ class AsyncpgDeadline(Deadline):
         if self.has_interrupted and uncancel is not None:
             self.has_interrupted = uncancel() == 0  # or somebody else has cancelled the task too
 
-    def _expire(self, wait_for_key: float) -> None:
+    def _wait_for(self, countdown: Countdown, wait_for_key: float) -> None:
+        remaining = countdown.due - time.monotonic()
+        self._timer = self._loop.call_later(remaining, self._expire, countdown, wait_for_key)
+
+    def _expire(self, countdown: Countdown, wait_for_key: float) -> None:
+        if not countdown.advance():
+            self._wait_for(countdown, wait_for_key)
+            return
         # BEGIN cannot wait for a key, so a connection that died in its pool gets no further time.
         if wait_for_key and not self._native.is_closed() and self._native.is_in_transaction():
             self.seconds += wait_for_key
-            self._timer = self._loop.call_later(wait_for_key, self._expire, 0)
+            if wait_for_key < math.inf:
+                self._wait_for(Countdown(wait_for_key), 0)
             return
         self.is_missed = True
         self._timer = self._loop.call_later(SECONDS_TO_NOTICE, self._interrupt)

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import math
 import re
 import sys
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence, cast
 
-from pg_idempotency._sql.deadlines import AsyncpgDeadline, LibpqDeadline
+from pg_idempotency._sql.deadlines import AsyncpgDeadline, LibpqDeadline, Timeout
+from pg_idempotency._sql.deadlines import command_timeout_of, shut_down_socket
 from pg_idempotency._sql.sql_text import Text, text_of
-from pg_idempotency.failure import looks_lost, message_of, sqlstate_of
+from pg_idempotency.failure import looks_lost, message_of, note_missed_deadline, sqlstate_of
 from pg_idempotency.log import logger, printable
 
 # Runs a statement without parameters on the connection of the request, and returns its rows.
@@ -37,7 +39,7 @@ NO_REPLY = "PostgreSQL did not reply within {:g} s"
 
 class Driver:
     def __init__(
-        self, dbapi: Any, native: Any, is_postgresql: bool, timeout: float | None = None
+        self, dbapi: Any, native: Any, is_postgresql: bool, timeout: Timeout | None = None
     ) -> None:
         """The two connections differ if SQLAlchemy adapts an asynchronous driver.
 
@@ -64,7 +66,29 @@ class Driver:
         """Encloses a statement of ours, which may wait for a key for so many further seconds."""
         if self._timeout is None or self.is_closed:
             return NO_DEADLINE
-        return self._within(self._timeout, wait_for_key)
+        return self._within(self._timeout.seconds, wait_for_key)
+
+    def commit_deadline(self, wait_for_key: float = 0) -> ContextManager[None]:
+        """deadline() for a statement that commits, where only the application's timeout counts.
+
+        A commit can wait for a standby, and its backend would stay if we closed the connection.
+        asyncpg sends BEGIN apart, so that BEGIN keeps the default deadline.
+        """
+        return self.deadline(wait_for_key if self.has_explicit_timeout else math.inf)
+
+    @property
+    def has_explicit_timeout(self) -> bool:
+        is_explicit = self._timeout is not None and self._timeout.is_explicit
+        return is_explicit or bool(command_timeout_of(self.native))
+
+    def disconnect(self) -> None:
+        """Makes the running statement fail, without a cancel request."""
+        self._has_logged_loss = True
+        with contextlib.suppress(Exception):  # it is closed already
+            if self.is_asyncpg:
+                self.native.terminate()
+            else:
+                shut_down_socket(self.native)
 
     @contextlib.contextmanager
     def _within(self, timeout: float, wait_for_key: float) -> Iterator[None]:
@@ -82,7 +106,8 @@ class Driver:
             reason = NO_REPLY.format(deadline.seconds)
             self._log_loss(reason)
             if deadline.has_interrupted or (isinstance(error, Exception) and not looks_lost(error)):
-                raise ConnectionError(reason) from None
+                raise note_missed_deadline(ConnectionError(reason)) from None
+            note_missed_deadline(error)
             raise
 
     def log_if_lost(self, error: BaseException) -> None:

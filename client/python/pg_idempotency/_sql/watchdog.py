@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import math
 import os
 import threading
 import time
 from typing import Callable
+
+from pg_idempotency._sql.countdown import Countdown
 
 Alarm = Callable[[], None]  # it must not block
 
@@ -21,16 +24,16 @@ class Watchdog:
     def reset(self) -> None:
         """A forked process lacks the thread, and must not touch the connections of its parent."""
         self._changed = threading.Condition()
-        self._alarms: dict[Alarm, float] = {}  # with the moments at which they are due
+        self._alarms: dict[Alarm, Countdown] = {}
         self._wakes_at = math.inf  # while there is no thread
 
     def add(self, alarm: Alarm, seconds: float) -> None:
-        due = time.monotonic() + seconds
+        countdown = Countdown(seconds)
         with self._changed:
-            self._alarms[alarm] = due
-            if due >= self._wakes_at:
+            self._alarms[alarm] = countdown
+            if countdown.due >= self._wakes_at:
                 return
-            has_thread, self._wakes_at = self._wakes_at < math.inf, due
+            has_thread, self._wakes_at = self._wakes_at < math.inf, countdown.due
             self._changed.notify()
         if not has_thread:
             self._start_thread()
@@ -41,8 +44,9 @@ class Watchdog:
             self._alarms.pop(alarm, None)
 
     def _start_thread(self) -> None:
+        """Not a threading.Thread, because applications' tests join those or run them inline."""
         try:
-            threading.Thread(target=self._run, name="pg_idempotency watchdog", daemon=True).start()
+            _thread.start_new_thread(self._run, ())
         except RuntimeError:  # Python is shutting down, and we may still have a key to close
             self._wakes_at = math.inf
 
@@ -56,12 +60,12 @@ class Watchdog:
                     self._call_due_alarms()
 
     def _call_due_alarms(self) -> None:
-        for alarm, due in self._alarms.copy().items():
-            if due <= time.monotonic():
+        for alarm, countdown in self._alarms.copy().items():
+            if countdown.due <= time.monotonic() and countdown.advance():
                 del self._alarms[alarm]
                 with contextlib.suppress(Exception):  # its connection has just been closed
                     alarm()
-        self._wakes_at = min(self._alarms.values(), default=math.inf)
+        self._wakes_at = min((one.due for one in self._alarms.values()), default=math.inf)
 
 
 watchdog = Watchdog()
