@@ -135,6 +135,7 @@ for name in ${1//,/ }; do
     check_failovers test "${library%_jetty}" "${@:2}" -- "${behind_proxy[@]}" "${service[@]}"
     continue
   elif [ "$rules" = slow-server ]; then
+    if [[ $name == django* ]]; then export WITHOUT_POOL=1; else unset WITHOUT_POOL; fi
     SERVICE=$name start_slow_rules "${library%_jetty}" "${@:2}" -- "${service[@]}"
     continue
   fi

@@ -1,5 +1,7 @@
 """A server that is alive, but slower than any default deadline. The service sets no timeout."""
 import contextlib
+import math
+import os
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +16,7 @@ from trial import POOL_SIZE, Trial, expect, expect_fresh, new_key
 SLOW_SECONDS = 80
 SECONDS_BETWEEN_ORDERS = 8
 # A library may have a pool of its own, and one more connection for marks.
-MAX_BACKENDS = 2 * POOL_SIZE + 1
+MAX_BACKENDS = math.inf if os.environ.get("WITHOUT_POOL") else 2 * POOL_SIZE + 1
 BACKENDS = """SELECT ARRAY(SELECT client_port FROM pg_stat_activity
               WHERE datname = current_database() AND usename <> current_user)"""
 
@@ -178,10 +180,11 @@ def own_locked_keys_leave_no_open_case(t: Trial) -> None:
 
 @rule_for_both("slow_server")
 def slow_deferred_trigger_succeeds(t: Trial, route: str) -> None:
+    expect_fresh(t.post(script(write("first")), route, key=""))
     slow = at_commit(f"SELECT pg_sleep({SLOW_SECONDS})")
     plain = t.start(script(write("plain"), slow), route, key="")
     keyed = t.start(script(write("keyed"), slow), route)
     time.sleep(SLOW_SECONDS)
     expect_fresh(plain.response())
     expect_fresh(keyed.response())
-    t.expect_effects("plain", "keyed")
+    t.expect_effects("first", "plain", "keyed")
