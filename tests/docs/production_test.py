@@ -184,6 +184,14 @@ def test_staff_can_neither_read_responses_nor_change_keys(shop: Shop, role: str)
             shop.sql(role, statement)
 
 
+def test_limits_for_failovers_leave_a_retry_time_to_wait(shop: Shop) -> None:
+    shop.psql("admin", code("failover-limits"))
+    query = """SELECT rolconnlimit > 0, current_setting('statement_timeout')::interval
+          > idempotency.idempotency_setting('wait_timeout')::interval
+        FROM pg_roles WHERE rolname = CURRENT_USER"""
+    assert shop.sql("shop_app", query) == [(True, True)]
+
+
 def test_grants_survive_an_update(shop: Shop) -> None:
     shop.sql(
         "shop_owner", "COMMENT ON FUNCTION idempotency.idempotency_version IS 'of another build'"
