@@ -33,6 +33,10 @@ func isLibPq(raw any) bool {
 	return fmt.Sprintf("%T", raw) == "*pq.conn"
 }
 
+func usesLibPq(pool *sql.DB) bool {
+	return fmt.Sprintf("%T", pool.Driver()) == "*pq.Driver"
+}
+
 // socketOf returns nil unless raw belongs to pgx.
 func socketOf(raw any) net.Conn {
 	if pgx := pgConnOf(raw); pgx != nil {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -60,6 +61,8 @@ type store struct {
 	timeout          time.Duration // Options.DatabaseTimeout
 	installation     atomic.Pointer[installation]
 	refusesMarkFirst atomic.Bool // the database is older than 1.7
+
+	adviceAboutTimeout sync.Once
 }
 
 const (
@@ -74,7 +77,8 @@ const (
 		SELECT (1000 * extract(epoch FROM coalesce(
 			nullif(current_setting('lock_timeout')::interval, '0'),
 			@schema@.idempotency_setting('wait_timeout')::interval)))::bigint,
-			@schema@.idempotency_setting('error_url')`
+			@schema@.idempotency_setting('error_url'),
+			current_setting('synchronous_standby_names') <> ''`
 	selectReply = `
 		SELECT next, coalesce(status, 0), coalesce(headers, '{}'), body, claim
 		FROM @schema@.`
@@ -188,8 +192,12 @@ func (s *store) findInstallation(timeout time.Duration) (*installation, error) {
 	}
 
 	var milliseconds int64
+	var hasStandby bool
 	err = s.connections.query(allowed, found.qualify(readSettings), nil,
-		&milliseconds, &found.errorURL)
+		&milliseconds, &found.errorURL, &hasStandby)
+	if hasStandby && s.timeout > 0 && !usesLibPq(s.connections.pool) {
+		s.logUnsafeTimeout()
+	}
 	found.waitLimit = time.Duration(milliseconds) * time.Millisecond
 	return &found, found.explain(err)
 }

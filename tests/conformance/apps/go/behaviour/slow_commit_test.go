@@ -87,3 +87,47 @@ func TestLateClaimIsFreed(t *testing.T) {
 		})
 	}
 }
+
+// nameStandby returns when new sessions have the setting. The standby never connects.
+func nameStandby(name string) {
+	admin := must(sql.Open("pgx", "dbname=shop"))
+	defer admin.Close()
+	admin.SetMaxIdleConns(0)
+	must(admin.Exec("ALTER SYSTEM SET synchronous_standby_names = '" + name + "'"))
+	must(admin.Exec("SELECT pg_reload_conf()"))
+	const ifLoaded = "SELECT WHERE current_setting('synchronous_standby_names') = $1"
+	for must(must(admin.Exec(ifLoaded, name)).RowsAffected()) == 0 {
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func TestTimeoutThatCanBypassAStandbyGetsOneWarning(t *testing.T) {
+	defer nameStandby("")
+	for name, c := range map[string]struct {
+		driver, standby string
+		timeout         time.Duration
+		isAtomic        bool
+		warnings        int
+	}{
+		"at most once":    {"pgx", "standby", time.Minute, false, 1},
+		"one transaction": {"pgx", "standby", time.Minute, true, 1},
+		"no timeout":      {"pgx", "standby", 0, false, 0},
+		"no standby":      {"pgx", "", time.Minute, false, 0},
+		"pq":              {"postgres", "standby", time.Minute, false, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nameStandby(c.standby)
+			pool := must(sql.Open(c.driver, "dbname=shop sslmode=disable synchronous_commit=local"))
+			var options idempotency.Options
+			if c.isAtomic {
+				options = withRules(idempotency.Rules{Atomic: idempotency.SQL(pool, nil)})
+			}
+			options.DatabaseTimeout = c.timeout
+			s := newShopOn(t, pool, options).serveWrapped(created)
+			for range 2 {
+				expect(t, "status", s.post("/", s.key, "").status, 201)
+			}
+			expect(t, "warnings", len(s.log.with("synchronous standby")), c.warnings)
+		})
+	}
+}
