@@ -44,7 +44,7 @@ func setPassword(_ context.Context, c *pgx.ConnConfig) error {
 	return nil
 }
 
-// withTimeout gives the context of a handler's statements the application's deadline.
+// withTimeout gives the request's context the application's deadline.
 func withTimeout(r *http.Request) (*http.Request, context.CancelFunc) {
 	if applicationTimeout == 0 {
 		return r, func() {}

@@ -171,6 +171,11 @@ func respondToPanic(w http.ResponseWriter) {
 func outer(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer respondToPanic(w)
+		if os.Getenv("FAILOVERS") == "defaults" { // as docs/production.md advises
+			limited, cancel := withTimeout(r)
+			defer cancel()
+			r = limited
+		}
 		w.Header()["Token"] = r.Header["Token"]
 		if r.Header.Get("Parse-Form") != "" {
 			r.FormValue("csrf_token")
