@@ -15,7 +15,7 @@ final class MessageConsumer {
 
   public static void main(String[] arguments) throws Exception {
     String url =
-        "jdbc:postgresql://localhost:%s/%s?user=app"
+        "jdbc:postgresql://localhost:%s/%s?user=shop_app"
             .formatted(System.getenv("PGPORT"), System.getenv("PGDATABASE"));
     try (Connection connection = DriverManager.getConnection(url)) {
       serve(connection);
