@@ -18,6 +18,7 @@ var errOutOfTime = temporaryError{fmt.Errorf("%w: the request's time is up", err
 
 // awaitCommit runs a statement that commits, without a deadline. Once the context patient has
 // ended, TCP checks that the server's host still exists. The socket is nil unless it is pgx's.
+// A failed check makes pgx cancel, so the statement must not commit any rows of the handler.
 func awaitCommit(patient context.Context, socket net.Conn, commit func() error) error {
 	stopProbing := make(chan func(), 1)
 	isInTime := context.AfterFunc(patient, func() { stopProbing <- probe(socket) })

@@ -15,7 +15,7 @@ var connector driver.Connector
 
 func Example() {
 	keys := sql.OpenDB(connector)
-	keys.SetMaxOpenConns(2)
+	keys.SetMaxOpenConns(10)
 	keys.SetConnMaxLifetime(5 * time.Minute)
 	once := idempotency.New(keys, idempotency.Options{
 		Principal: func(*http.Request) string { return "42" }, // ask your authentication here

@@ -7,7 +7,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"net"
 	"time"
 )
 
@@ -18,9 +17,8 @@ type session struct {
 	exec             func(ctx context.Context, statement string) error
 	commit, rollback func(context.Context) error
 
-	socket    net.Conn // nil unless the driver is pgx
-	interrupt func()   // closes the socket, even during a statement
-	release   func()   // returns the connection, unless the end of the transaction does that
+	interrupt func() // closes the socket, even during a statement
+	release   func() // returns the connection, unless the end of the transaction does that
 
 	log                   logger
 	isDiscarded, isSilent bool
@@ -45,7 +43,6 @@ func beginSQL(
 		return nil, err
 	}
 	s := &session{log: from.log, interrupt: interrupterOf(connection)}
-	s.socket = socketOf(driverConnectionOf(connection))
 	s.release = func() {
 		if s.isDiscarded {
 			destroy(connection)
@@ -93,8 +90,8 @@ func beginPgx[Tx nativeTx[Row, Tag], Row nativeRow, Tag any](
 	if err != nil {
 		return nil, err
 	}
-	if s.socket = socketOf(tx); s.socket != nil {
-		s.interrupt = func() { _ = s.socket.Close() }
+	if socket := socketOf(tx); socket != nil {
+		s.interrupt = func() { _ = socket.Close() }
 	}
 	s.tx, s.commit, s.rollback = tx, tx.Commit, tx.Rollback
 	s.queryRow = func(ctx context.Context, statement string, arguments ...any) nativeRow {
@@ -125,12 +122,10 @@ func (s *session) within(limit time.Duration, statement func(context.Context) er
 	return s.failureOf(err)
 }
 
-// awaitCommit has no deadline. After the limit, or the end of the request, TCP checks on the host.
-func (s *session) awaitCommit(request context.Context, limit time.Duration) error {
-	patient, cancel := context.WithTimeout(request, limit)
-	defer cancel()
-	commit := func() error { return s.commit(context.Background()) }
-	return s.failureOf(awaitCommit(patient, s.socket, commit))
+// awaitCommit has no deadline, and does not probe the host. If we cut the connection during a short
+// network outage, pgx would cancel the commit, and the client get a success that a standby lacks.
+func (s *session) awaitCommit() error {
+	return s.failureOf(s.commit(context.Background()))
 }
 
 func (s *session) failureOf(err error) error {

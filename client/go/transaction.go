@@ -82,7 +82,7 @@ func (t *transaction) openAfter(previous any) (opened reply, err error) {
 			if err != nil || opened.next != "commit_and_again" {
 				return err
 			}
-			if err := t.sendCommit(context.Background(), timeout); err != nil {
+			if err := t.sendCommit(timeout); err != nil {
 				return err
 			}
 		}
@@ -157,7 +157,7 @@ func (t *transaction) close(handler context.Context, end ending) (reply, error) 
 	case handler.Err() != nil:
 		return reply{}, temporaryError{handler.Err()}
 	}
-	return t.commit(handler, closed)
+	return t.commit(closed)
 }
 
 func (t *transaction) closeKey(end ending) (reply, error) {
@@ -177,8 +177,8 @@ func (t *transaction) closeKey(end ending) (reply, error) {
 }
 
 // commit asks on a new connection what has become of a COMMIT without a reply.
-func (t *transaction) commit(handler context.Context, closed reply) (reply, error) {
-	err := t.sendCommit(handler, t.timeout())
+func (t *transaction) commit(closed reply) (reply, error) {
+	err := t.sendCommit(t.timeout())
 	if isConnectionLost(err) {
 		closed, err = t.openAfter(t.claim.text)
 	}
@@ -194,11 +194,11 @@ func (t *transaction) commit(handler context.Context, closed reply) (reply, erro
 }
 
 // sendCommit has a deadline only if the application has set Options.DatabaseTimeout.
-func (t *transaction) sendCommit(request context.Context, limit time.Duration) error {
+func (t *transaction) sendCommit(limit time.Duration) error {
 	if t.store.timeout > 0 {
 		return t.session.within(limit, t.session.commit)
 	}
-	return t.session.awaitCommit(request, limit)
+	return t.session.awaitCommit()
 }
 
 func (t *transaction) call(limit time.Duration, statement string, arguments ...any) (reply, error) {

@@ -61,7 +61,7 @@ func main() {
 	connector := stdlib.GetConnector(*config, dropReadOnly) // open your own pool with it too
 
 	keys := sql.OpenDB(connector)
-	keys.SetMaxOpenConns(2)
+	keys.SetMaxOpenConns(10)
 	keys.SetConnMaxLifetime(5 * time.Minute)
 	once := idempotency.New(keys, idempotency.Options{Principal: userID})
 
