@@ -6993,7 +6993,7 @@ BEGIN
     set_config('idempotency_migrate.lost', lost::text, true);
 END
 $$;
--- Creates the schema of a new installation.
+-- Creates the schema of a new installation, and notes that in idempotency_migrate.made_schema.
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -7004,11 +7004,11 @@ BEGIN
     RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
       HINT = 'Choose a name without quotes, dollar signs and backslashes.';
   END IF;
+  PERFORM set_config(
+    'idempotency_migrate.made_schema', (to_regnamespace(home) IS NULL)::text, true);
   -- IF NOT EXISTS would need the privilege to create the schema even if the schema exists.
   IF to_regnamespace(home) IS NULL THEN
     EXECUTE format('CREATE SCHEMA %s', home);
-    -- A handler may switch to any role, and that role then calls idempotency_mark.
-    EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
   END IF;
 END
 $$;
@@ -7508,6 +7508,11 @@ BEGIN
   EXECUTE format('SELECT string_agg(change, $1) FROM %s.idempotency_install() AS change', home)
   INTO added
   USING E'\n';
+  -- A handler may switch to any role, which then calls idempotency_mark. This grant comes last, so
+  -- that our group roles have got their own, and keep working if somebody revokes this one.
+  IF current_setting('idempotency_migrate.made_schema')::boolean THEN
+    EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
+  END IF;
   PERFORM set_config('idempotency_migrate.changes', concat_ws(E'\n',
     replaced, nullif(current_setting('idempotency_migrate.changes', true), ''), added), true);
 END

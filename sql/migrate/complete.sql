@@ -21,6 +21,11 @@ BEGIN
   EXECUTE format('SELECT string_agg(change, $1) FROM %s.idempotency_install() AS change', home)
   INTO added
   USING E'\n';
+  -- A handler may switch to any role, which then calls idempotency_mark. This grant comes last, so
+  -- that our group roles have got their own, and keep working if somebody revokes this one.
+  IF current_setting('idempotency_migrate.made_schema')::boolean THEN
+    EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
+  END IF;
   PERFORM set_config('idempotency_migrate.changes', concat_ws(E'\n',
     replaced, nullif(current_setting('idempotency_migrate.changes', true), ''), added), true);
 END
