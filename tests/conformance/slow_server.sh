@@ -4,10 +4,10 @@
 # The rules mostly sleep, so they run side by side, each with a server and a process of the service. The command connects as libpq's
 # variables say. Call finish_slow_rules after the last service.
 start_slow_rules() { # SERVICE [RULE...] -- COMMAND...
-  local name=$1 chosen=() rules rule
+  local name=$1 named=() rules rule
   shift
-  while [ "$1" != -- ]; do chosen+=("$1") && shift; done
-  rules=$(tests/conformance/protocol/check.py http://127.0.0.1 '' --list --slow-server --service "$name" "${chosen[@]}")
+  while [ "$1" != -- ]; do named+=("$1") && shift; done
+  rules=$(tests/conformance/protocol/check.py http://127.0.0.1 '' --list --slow-server --service "$name" "${named[@]}")
   for rule in $rules; do
     run_slow_rule "$name" "$rule" "${@:2}" &
     slow_rules+=($!)

@@ -8,6 +8,8 @@ class GrantsTest < OwnCommitsCase
   Server.create_database('grants', migrate: false)
   ActiveRecord::Base.establish_connection('postgresql:///grants')
   PgIdempotency.install(ActiveRecord::Base.connection)
+  # In a closed schema, a missing grant could be mistaken for a missing installation.
+  ActiveRecord::Base.connection.execute('REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC')
   ActiveRecord::Base.establish_connection(ENV.fetch('DATABASE_URL'))
   OBSERVER.exec("CREATE ROLE #{ROLE} LOGIN")
 

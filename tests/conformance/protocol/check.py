@@ -106,7 +106,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--slow-server",
         action="store_true",
-        help="run the rules about a slow server in place of the others. They stall the whole server",
+        help="run the rules about a slow server in place of the others. They stall the server",
     )
     parser.add_argument(
         "--list", action="store_true", help="print the rules that would run, and connect to nothing"
