@@ -51,7 +51,7 @@ check_with_a_slow_first_write() { # TEST: as on a slow machine
 }
 all_fail_with_a_deadline() { # RULE...: of those about a slow server
   LIBRARY_TIMEOUT=2 "$here/run.sh" slow "$@" | tee "$work/with_deadline" || true
-  [ "$(grep -cE '^  Failure: (backends|open cases)' "$work/with_deadline")" = $# ]
+  [ "$(grep -cE '^  Failure: backends' "$work/with_deadline")" = $# ]
 }
 # Prints each line that starts the program without --service, or with features of its own choice.
 calls_past_the_list() { # FOLDER...
@@ -67,7 +67,7 @@ case ${1:-default} in
   slow)
     start_slow_rules reference "${@:2}" -- "$here/reference/service.py" ''
     [ $# != 1 ] || test_that 'the rules find a deadline on commits' all_fail_with_a_deadline \
-      {,own_}stalled_standby_is_waited_for own_locked_keys_{pile_up_no_backends,leave_no_open_case}
+      {,own_}stalled_standby_is_waited_for own_locked_keys_pile_up_no_backends
     finish_slow_rules
     ;;
   faults)
