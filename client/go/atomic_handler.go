@@ -81,7 +81,9 @@ func (t *transaction) finish(e *exchange, result *claimResult, hasReturned bool)
 		defer t.free()
 		return t.close(e.hangUp.ctx, end)
 	}
-	closed, err := e.once.await(result.request.Context(), closeAndFree, func(late reply) {
+	limited, cancel := t.store.limitWait(result.request.Context(), 0)
+	defer cancel()
+	closed, err := e.once.await(limited, closeAndFree, func(late reply) {
 		if late.next == "stored" {
 			t.report.event(Stored, end.Status, "")
 		}

@@ -16,6 +16,31 @@ const overtime = time.Second
 
 var errOutOfTime = temporaryError{fmt.Errorf("%w: the request's time is up", errNoReply)}
 
+// mayEndCommit reports whether a commit that outlasts Options.DatabaseTimeout loses its connection.
+// lib/pq sends no cancel request then, and without a standby pgx's request can only undo a commit.
+func (s *store) mayEndCommit(usesLibPq bool) bool {
+	return s.timeout > 0 && (usesLibPq || s.lacksStandby.Load())
+}
+
+// limitWait lets Options.DatabaseTimeout end the wait of a request, where it may not end the
+// commit. The limit allows for one statement before that commit.
+func (s *store) limitWait(
+	request context.Context, keyWait time.Duration,
+) (context.Context, context.CancelFunc) {
+	if s.timeout <= 0 || s.lacksStandby.Load() {
+		return request, func() {}
+	}
+	return context.WithTimeout(request, 2*s.timeout+keyWait)
+}
+
+// longestKeyWait is for a whole claim, which can wait first in this process and then in PostgreSQL.
+func (s *store) longestKeyWait() time.Duration {
+	if found := s.installation.Load(); found != nil {
+		return 2 * found.waitLimit
+	}
+	return timeToOpen
+}
+
 // awaitCommit runs a statement that commits, without a deadline. Once the context patient has
 // ended, TCP checks that the server's host still exists. The socket is nil unless it is pgx's.
 // A failed check makes pgx cancel, so the statement must not commit any rows of the handler.

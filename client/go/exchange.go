@@ -147,7 +147,9 @@ func (e *exchange) open(
 		fingerprints: hashes,
 	})
 	open := func() (reply, error) { return holder.open(e.hangUp.client) }
-	opened, err := e.once.await(r.Context(), open, func(late reply) {
+	limited, cancel := e.once.store.limitWait(r.Context(), e.once.store.longestKeyWait())
+	defer cancel()
+	opened, err := e.once.await(limited, open, func(late reply) {
 		if late.next == "run" {
 			holder.free()
 		}

@@ -63,14 +63,6 @@ func (once *AtMostOnce) logEarlySuccess(a *attempt, hasContextEnded bool) {
 	})
 }
 
-func (s *store) logUnsafeTimeout() {
-	s.adviceAboutTimeout.Do(func() {
-		s.connections.log.warn("pgx cancels a commit that outlasts Options.DatabaseTimeout, so a " +
-			"client can get a success that the synchronous standby lacks. Remove that option, " +
-			"and give each request's context a deadline before this middleware")
-	})
-}
-
 // logDroppedCookie ignores the cookies of earlier middleware, which sets them for a replay too.
 func (once *AtMostOnce) logDroppedCookie(r *http.Request, response recording) {
 	for _, cookie := range response.headers.Values("Set-Cookie") {

@@ -43,9 +43,10 @@ type Options struct {
 	// synchronous standby. A second after the request's deadline, the client gets a 503 and the
 	// commit continues. In at-most-once mode, a finished response leaves after 15 seconds instead.
 	//
-	// An explicit DatabaseTimeout also ends commits, by closing the socket. Do not set it if you
-	// use pgx and a synchronous standby: pgx cancels the statement of any connection that it loses,
-	// and a cancelled commit succeeds without the standby.
+	// An explicit DatabaseTimeout also ends commits, by closing the socket. But pgx then cancels
+	// the statement, and a cancelled commit succeeds without the synchronous standby. So if
+	// PostgreSQL has such a standby, a commit of pgx continues, and the client gets a 503 after
+	// twice this timeout, plus any time that a claim may wait for its key.
 	//
 	// In one-transaction mode, the statements after the claim get 30 seconds by default. If the
 	// reply to COMMIT is lost, the package asks on a new connection whether it succeeded.

@@ -21,6 +21,7 @@ type session struct {
 	release   func() // returns the connection, unless the end of the transaction does that
 
 	log                   logger
+	usesLibPq             bool
 	isDiscarded, isSilent bool
 }
 
@@ -42,7 +43,7 @@ func beginSQL(
 	if err != nil {
 		return nil, err
 	}
-	s := &session{log: from.log, interrupt: interrupterOf(connection)}
+	s := &session{log: from.log, usesLibPq: usesLibPq(pool), interrupt: interrupterOf(connection)}
 	s.release = func() {
 		if s.isDiscarded {
 			destroy(connection)

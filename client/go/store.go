@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -61,11 +60,13 @@ type store struct {
 	timeout          time.Duration // Options.DatabaseTimeout
 	installation     atomic.Pointer[installation]
 	refusesMarkFirst atomic.Bool // the database is older than 1.7
-
-	adviceAboutTimeout sync.Once
+	lacksStandby     atomic.Bool // the latest reply said that commits wait for no standby
 }
 
 const (
+	// Each reply says this anew, because a failover manager changes the setting at any time.
+	selectNoStandby = "current_setting('synchronous_standby_names') = ''"
+
 	findSchema = `
 		SELECT pronamespace::regnamespace::text, is_usable, quote_ident(current_user)
 		FROM pg_catalog.pg_proc, pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable
@@ -78,9 +79,9 @@ const (
 			nullif(current_setting('lock_timeout')::interval, '0'),
 			@schema@.idempotency_setting('wait_timeout')::interval)))::bigint,
 			@schema@.idempotency_setting('error_url'),
-			current_setting('synchronous_standby_names') <> ''`
+			` + selectNoStandby
 	selectReply = `
-		SELECT next, coalesce(status, 0), coalesce(headers, '{}'), body, claim
+		SELECT next, coalesce(status, 0), coalesce(headers, '{}'), body, claim, ` + selectNoStandby + `
 		FROM @schema@.`
 	openKey   = selectReply + "idempotency_open($1)"
 	reopenKey = selectReply + "idempotency_open($1, $2)"
@@ -127,18 +128,20 @@ func (s *store) close(timeout time.Duration, c *claim, end ending) (reply, error
 func (s *store) callForReply(
 	timeout time.Duration, statement string, arguments ...any,
 ) (reply, error) {
-	return scanReply(func(columns ...any) (*installation, error) {
+	return s.scanReply(func(columns ...any) (*installation, error) {
 		return s.call(timeout, statement, arguments, columns...)
 	})
 }
 
-func scanReply(scan func(columns ...any) (*installation, error)) (reply, error) {
+func (s *store) scanReply(scan func(columns ...any) (*installation, error)) (reply, error) {
 	var row reply
 	var headers, claimed []byte
-	found, err := scan(&row.next, &row.status, &headers, &row.body, &claimed)
+	var lacksStandby bool
+	found, err := scan(&row.next, &row.status, &headers, &row.body, &claimed, &lacksStandby)
 	if err != nil {
 		return reply{}, err
 	}
+	s.lacksStandby.Store(lacksStandby)
 	row.waitLimit = found.waitLimit
 	if claimed != nil {
 		row.claim = &claim{text: string(claimed)}
@@ -155,7 +158,8 @@ func (s *store) call(
 	if err != nil {
 		return nil, err
 	}
-	allowed := patience{timeout: timeout, awaitsCommit: s.timeout <= 0}
+	allowed := patience{timeout: timeout}
+	allowed.awaitsCommit = !s.mayEndCommit(usesLibPq(s.connections.pool))
 	if statement == openKey || statement == markKey {
 		allowed.keyWait = found.waitLimit
 	}
@@ -192,12 +196,10 @@ func (s *store) findInstallation(timeout time.Duration) (*installation, error) {
 	}
 
 	var milliseconds int64
-	var hasStandby bool
+	var lacksStandby bool
 	err = s.connections.query(allowed, found.qualify(readSettings), nil,
-		&milliseconds, &found.errorURL, &hasStandby)
-	if hasStandby && s.timeout > 0 && !usesLibPq(s.connections.pool) {
-		s.logUnsafeTimeout()
-	}
+		&milliseconds, &found.errorURL, &lacksStandby)
+	s.lacksStandby.Store(lacksStandby)
 	found.waitLimit = time.Duration(milliseconds) * time.Millisecond
 	return &found, found.explain(err)
 }

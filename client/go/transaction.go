@@ -193,16 +193,15 @@ func (t *transaction) commit(closed reply) (reply, error) {
 	return closed, nil
 }
 
-// sendCommit has a deadline only if the application has set Options.DatabaseTimeout.
 func (t *transaction) sendCommit(limit time.Duration) error {
-	if t.store.timeout > 0 {
+	if t.store.mayEndCommit(t.session.usesLibPq) {
 		return t.session.within(limit, t.session.commit)
 	}
 	return t.session.awaitCommit()
 }
 
 func (t *transaction) call(limit time.Duration, statement string, arguments ...any) (reply, error) {
-	return scanReply(func(columns ...any) (*installation, error) {
+	return t.store.scanReply(func(columns ...any) (*installation, error) {
 		statement := t.installation.qualify(statement)
 		err := t.session.within(limit, func(ctx context.Context) error {
 			return t.session.queryRow(ctx, statement, arguments...).Scan(columns...)

@@ -1,4 +1,4 @@
-// Commits that outlast the deadline of their request.
+// Commits that outlast the deadline of their request, or Options.DatabaseTimeout.
 
 package behaviour
 
@@ -88,7 +88,7 @@ func TestLateClaimIsFreed(t *testing.T) {
 	}
 }
 
-// nameStandby returns when new sessions have the setting. The standby never connects.
+// nameStandby returns when commits obey the setting. The standby never connects.
 func nameStandby(name string) {
 	admin := must(sql.Open("pgx", "dbname=shop"))
 	defer admin.Close()
@@ -99,35 +99,57 @@ func nameStandby(name string) {
 	for must(must(admin.Exec(ifLoaded, name)).RowsAffected()) == 0 {
 		time.Sleep(10 * time.Millisecond)
 	}
+	// The checkpointer tells the other processes. It reads the setting between two checkpoints.
+	must(admin.Exec("CHECKPOINT"))
+	must(admin.Exec("CHECKPOINT"))
 }
 
-func TestTimeoutThatCanBypassAStandbyGetsOneWarning(t *testing.T) {
-	defer nameStandby("")
-	for name, c := range map[string]struct {
-		driver, standby string
-		timeout         time.Duration
-		isAtomic        bool
-		warnings        int
-	}{
-		"at most once":    {"pgx", "standby", time.Minute, false, 1},
-		"one transaction": {"pgx", "standby", time.Minute, true, 1},
-		"no timeout":      {"pgx", "standby", 0, false, 0},
-		"no standby":      {"pgx", "", time.Minute, false, 0},
-		"pq":              {"postgres", "standby", time.Minute, false, 0},
-	} {
+func (s *shop) count(rows string, arguments ...any) (count int) {
+	err := s.keys.QueryRow("SELECT count(*) FROM "+rows, arguments...).Scan(&count)
+	expect(s.T, "error", err, nil)
+	return count
+}
+
+// expectCommitToOutlastItsRequest then lets that commit end, and returns the response to a retry.
+func (s *shop) expectCommitToOutlastItsRequest() response {
+	s.expectProblem(s.post("/", s.key, ""), 503, "service_unavailable")
+	expect(s.T, "waiting commits", s.count("pg_stat_activity WHERE wait_event = 'SyncRep'"), 1)
+	nameStandby("")
+	expect(s.T, "error of Shutdown", s.once.Shutdown(s.Context()), nil)
+	return s.post("/", s.key, "")
+}
+
+// The service has made a request before the standby is named, as when a failover manager does that.
+func TestDatabaseTimeoutCancelsNoCommitThatWaitsForAStandby(t *testing.T) {
+	for _, name := range []string{"pgxpool", "sqlc"} {
 		t.Run(name, func(t *testing.T) {
-			nameStandby(c.standby)
-			pool := must(sql.Open(c.driver, "dbname=shop sslmode=disable synchronous_commit=local"))
-			var options idempotency.Options
-			if c.isAtomic {
-				options = withRules(idempotency.Rules{Atomic: idempotency.SQL(pool, nil)})
-			}
-			options.DatabaseTimeout = c.timeout
-			s := newShopOn(t, pool, options).serveWrapped(created)
-			for range 2 {
-				expect(t, "status", s.post("/", s.key, "").status, 201)
-			}
-			expect(t, "warnings", len(s.log.with("synchronous standby")), c.warnings)
+			defer nameStandby("")
+			db, place := dataLayers[name].open(t, &wire{})
+			options := withRules(idempotency.Rules{Atomic: db})
+			options.DatabaseTimeout = 2 * time.Second
+			s := newShop(t, options)
+			s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
+				expect(t, "error", place(r, r.Header.Get("Idempotency-Key")), nil)
+				created(w, r)
+			})
+			expect(t, "status", s.post("/", "earlier-"+s.key, "").status, 201)
+
+			nameStandby("absent")
+			retry := s.expectCommitToOutlastItsRequest()
+			s.expectOrders(retry, 201, 1)
+			expect(t, "replay", retry.isReplay, true)
 		})
 	}
+}
+
+func TestDatabaseTimeoutCancelsNoClaimThatWaitsForAStandby(t *testing.T) {
+	defer nameStandby("")
+	keys := must(sql.Open("pgx", "dbname=shop lock_timeout=100"))
+	s := newShopOn(t, keys, idempotency.Options{DatabaseTimeout: 2 * time.Second})
+	expect(t, "status", s.serveWrapped(created).post("/", "earlier-"+s.key, "").status, 201)
+
+	nameStandby("absent")
+	expect(t, "replay", s.post("/", "earlier-"+s.key, "").isReplay, true) // which sees the setting
+	retry := s.expectCommitToOutlastItsRequest()
+	expect(t, "status and runs", []int{retry.status, int(s.runs.Load())}, []int{201, 2})
 }
