@@ -18,7 +18,8 @@ start_slow_rules() { # SERVICE [RULE...] -- COMMAND...
 }
 finish_slow_rules() {
   local job
-  for job in "${slow_rules[@]}"; do wait "$job" || failed=1; done
+  # bash forgets a job that has ended once its pid is used again, and returns 127. That job has printed its result.
+  for job in "${slow_rules[@]}"; do wait "$job" 2>/dev/null || [ $? = 127 ] || failed=1; done
 }
 slow_rules=()
 
