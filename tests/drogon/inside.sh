@@ -3,8 +3,10 @@
 # Called by run.sh, or by you on a machine with its packages and the locale de_DE.UTF-8.
 #
 #   inside.sh service|service_address|service_thread ARGUMENT...   a target of CMakeLists.txt, and the arguments of suite.py
+#   inside.sh service slow                                         the rules about a slow server
 . "$(dirname "$0")/../support/lib.sh"
-[ $# -ge 2 ] || { sed -n '5s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
+. tests/conformance/slow_server.sh
+[ $# -ge 2 ] || { sed -n '5,6s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
 program=$1 folder=$build/drogon
 export PYTHONPATH=tests/conformance/protocol:tests/vectors PYTHONDONTWRITEBYTECODE=1
 
@@ -14,6 +16,12 @@ targets=("$program")
   cmake -S tests/drogon -B "$folder" -DCMAKE_BUILD_TYPE=None &&
     cmake --build "$folder" --parallel "${JOBS:-2}" --target "${targets[@]}"
 } >"$work/built" 2>&1 || { cat "$work/built" && exit 1; }
+
+if [ "$2" = slow ]; then
+  start_slow_rules drogon "${@:3}" -- "$folder/$program" dbname=test 4 30000 # the pool's size, and the default deadline
+  finish_slow_rules
+  exit
+fi
 
 # A header of that version in front of the real ones.
 has_one_error_with_drogon_1_8() {

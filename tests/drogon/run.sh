@@ -24,4 +24,5 @@ git archive HEAD | tar --extract --directory "$folder/src"
 inside() { tests/support/chroot.sh run "$folder" "cd /src && $*" || failed=1; }
 inside localedef --inputfile de_DE --charmap UTF-8 de_DE.UTF-8
 inside tests/drogon/inside.sh service page "${groups[@]}" messages
+inside tests/drogon/inside.sh service slow
 inside tests/drogon/inside.sh "$sanitized" "${groups[@]}"
