@@ -11,8 +11,15 @@ import (
 	"time"
 )
 
-// overtime lets a healthy statement finish although the request's deadline has just passed.
-const overtime = time.Second
+const (
+	// overtime lets a healthy statement finish although the request's deadline has just passed.
+	overtime = time.Second
+
+	// How long a host may be silent during an overdue commit. If it comes back just after that,
+	// pgx's cancel request reaches it, so a commit with the handler's rows gets more time.
+	silenceForKey  = 5 * time.Second
+	silenceForRows = 10 * time.Second
+)
 
 var errOutOfTime = temporaryError{fmt.Errorf("%w: the request's time is up", errNoReply)}
 
@@ -41,16 +48,23 @@ func (s *store) longestKeyWait() time.Duration {
 	return timeToOpen
 }
 
-// awaitCommit runs a statement that commits, without a deadline. Once the context patient has
-// ended, TCP checks that the server's host still exists. The socket is nil unless it is pgx's.
-// A failed check makes pgx cancel, so the statement must not commit any rows of the handler.
-func awaitCommit(patient context.Context, socket net.Conn, commit func() error) error {
-	stopProbing := make(chan func(), 1)
-	isInTime := context.AfterFunc(patient, func() { stopProbing <- probe(socket) })
-	err := commit()
-	if !isInTime() {
-		(<-stopProbing)()
+// awaitCommit runs a statement that commits, without a deadline. From the time probeAt on, unless
+// that is zero, TCP ends the connection if the server's host has been silent for too long. The
+// socket is nil unless it is pgx's.
+func awaitCommit(
+	socket net.Conn, probeAt time.Time, silence time.Duration, commit func() error,
+) error {
+	if !probeAt.IsZero() {
+		stopProbing := make(chan func(), 1)
+		startProbing := func() { stopProbing <- probe(socket, silence) }
+		timer := time.AfterFunc(time.Until(probeAt), startProbing)
+		defer func() {
+			if !timer.Stop() {
+				(<-stopProbing)()
+			}
+		}()
 	}
+	err := commit()
 	if hasHostVanished(err) {
 		return fmt.Errorf("%w: %v", errNoReply, err)
 	}

@@ -117,9 +117,8 @@ func (c *connections) mayDiscardReadOnly() bool {
 }
 
 func queryAndCommit(connection *sql.Conn, statement string, arguments, columns []any) error {
-	patient, cancel := context.WithTimeout(context.Background(), firstTimeout)
-	defer cancel()
-	return awaitCommit(patient, socketOf(driverConnectionOf(connection)), func() error {
+	socket := socketOf(driverConnectionOf(connection))
+	return awaitCommit(socket, time.Now().Add(firstTimeout), silenceForKey, func() error {
 		row := connection.QueryRowContext(context.Background(), statement, arguments...)
 		return row.Scan(columns...)
 	})

@@ -51,10 +51,10 @@ type Options struct {
 	// In one-transaction mode, the statements after the claim get 30 seconds by default. If the
 	// reply to COMMIT is lost, the package asks on a new connection whether it succeeded.
 	//
-	// With pgx on Linux, at-most-once mode makes TCP notice a host that vanishes during a commit.
-	// In one-transaction mode, and with lib/pq or a wrapped driver or socket, only your dialer's
-	// TCP_USER_TIMEOUT shortens that wait. lib/pq also needs connect_timeout, because it cannot be
-	// interrupted while it logs in.
+	// With pgx on Linux, the package makes TCP notice a host that vanishes during a commit. In
+	// one-transaction mode, that takes this option or a deadline on the request. With lib/pq, or a
+	// wrapped driver or socket, set TCP_USER_TIMEOUT in the dialer. lib/pq also needs
+	// connect_timeout, because it cannot be interrupted while it logs in.
 	DatabaseTimeout time.Duration
 
 	// OnEvent gets each event, for your metrics and alerts. It can be called after the response has

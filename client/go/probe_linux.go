@@ -6,23 +6,22 @@ import (
 	"crypto/tls"
 	"net"
 	"syscall"
+	"time"
 )
 
 type socketOption struct{ level, name int }
 
-var (
-	userTimeout    = socketOption{syscall.IPPROTO_TCP, 18} // TCP_USER_TIMEOUT, which syscall lacks
-	probingOptions = map[socketOption]int{
-		userTimeout: 5000, // milliseconds
+var userTimeout = socketOption{syscall.IPPROTO_TCP, 18} // TCP_USER_TIMEOUT, which syscall lacks
+
+// probe makes TCP end the connection after this long without an acknowledgement, instead of up to
+// 15 minutes. It changes nothing if the application has set its own TCP_USER_TIMEOUT.
+func probe(socket net.Conn, silence time.Duration) (stop func()) {
+	probingOptions := map[socketOption]int{
+		userTimeout: int(silence.Milliseconds()),
 		{syscall.SOL_SOCKET, syscall.SO_KEEPALIVE}:   1,
 		{syscall.IPPROTO_TCP, syscall.TCP_KEEPIDLE}:  1,
 		{syscall.IPPROTO_TCP, syscall.TCP_KEEPINTVL}: 1,
 	}
-)
-
-// probe makes TCP end the connection after five seconds without an acknowledgement, instead of up
-// to 15 minutes. It changes nothing if the application has set its own TCP_USER_TIMEOUT.
-func probe(socket net.Conn) (stop func()) {
 	earlier := map[socketOption]int{}
 	withDescriptor(socket, func(fd int) {
 		for option := range probingOptions {

@@ -4,6 +4,9 @@
 
 package idempotency
 
-import "net"
+import (
+	"net"
+	"time"
+)
 
-func probe(net.Conn) (stop func()) { return func() {} }
+func probe(net.Conn, time.Duration) (stop func()) { return func() {} }

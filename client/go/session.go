@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 )
 
@@ -17,8 +18,9 @@ type session struct {
 	exec             func(ctx context.Context, statement string) error
 	commit, rollback func(context.Context) error
 
-	interrupt func() // closes the socket, even during a statement
-	release   func() // returns the connection, unless the end of the transaction does that
+	socket    net.Conn // nil unless the driver is pgx
+	interrupt func()   // closes the socket, even during a statement
+	release   func()   // returns the connection, unless the end of the transaction does that
 
 	log                   logger
 	usesLibPq             bool
@@ -44,6 +46,7 @@ func beginSQL(
 		return nil, err
 	}
 	s := &session{log: from.log, usesLibPq: usesLibPq(pool), interrupt: interrupterOf(connection)}
+	s.socket = socketOf(driverConnectionOf(connection))
 	s.release = func() {
 		if s.isDiscarded {
 			destroy(connection)
@@ -91,8 +94,8 @@ func beginPgx[Tx nativeTx[Row, Tag], Row nativeRow, Tag any](
 	if err != nil {
 		return nil, err
 	}
-	if socket := socketOf(tx); socket != nil {
-		s.interrupt = func() { _ = socket.Close() }
+	if s.socket = socketOf(tx); s.socket != nil {
+		s.interrupt = func() { _ = s.socket.Close() }
 	}
 	s.tx, s.commit, s.rollback = tx, tx.Commit, tx.Rollback
 	s.queryRow = func(ctx context.Context, statement string, arguments ...any) nativeRow {
@@ -123,10 +126,9 @@ func (s *session) within(limit time.Duration, statement func(context.Context) er
 	return s.failureOf(err)
 }
 
-// awaitCommit has no deadline, and does not probe the host. If we cut the connection during a short
-// network outage, pgx would cancel the commit, and the client get a success that a standby lacks.
-func (s *session) awaitCommit() error {
-	return s.failureOf(s.commit(context.Background()))
+func (s *session) awaitCommit(probeAt time.Time) error {
+	commit := func() error { return s.commit(context.Background()) }
+	return s.failureOf(awaitCommit(s.socket, probeAt, silenceForRows, commit))
 }
 
 func (s *session) failureOf(err error) error {

@@ -81,7 +81,8 @@ const (
 			@schema@.idempotency_setting('error_url'),
 			` + selectNoStandby
 	selectReply = `
-		SELECT next, coalesce(status, 0), coalesce(headers, '{}'), body, claim, ` + selectNoStandby + `
+		SELECT next, coalesce(status, 0), coalesce(headers, '{}'), body, claim,
+			` + selectNoStandby + `
 		FROM @schema@.`
 	openKey   = selectReply + "idempotency_open($1)"
 	reopenKey = selectReply + "idempotency_open($1, $2)"

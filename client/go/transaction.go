@@ -193,11 +193,16 @@ func (t *transaction) commit(closed reply) (reply, error) {
 	return closed, nil
 }
 
+// sendCommit probes the host only after a time limit of the application, at which pgx would have
+// cancelled a commit without a key. Otherwise the commits to a vanished host could fill the pool.
 func (t *transaction) sendCommit(limit time.Duration) error {
 	if t.store.mayEndCommit(t.session.usesLibPq) {
 		return t.session.within(limit, t.session.commit)
 	}
-	return t.session.awaitCommit()
+	if t.store.timeout > 0 {
+		return t.session.awaitCommit(time.Now().Add(limit))
+	}
+	return t.session.awaitCommit(t.deadline)
 }
 
 func (t *transaction) call(limit time.Duration, statement string, arguments ...any) (reply, error) {

@@ -172,7 +172,7 @@ check_failovers() { # DATABASE SERVICE [ARGUMENT-OF-CHECK...] -- COMMAND...
   while [ "$1" != -- ]; do arguments+=("$1") && shift; done
   if [ "${FAILOVERS:-}" = defaults ]; then
     timeouts=(APPLICATION_TIMEOUT=2)
-    arguments+=(--timeout 120 {,own_}{silence_before_the_claim,read_only_sessions_are_replaced,new_password_reaches_all_connections})
+    arguments+=(--timeout 120 {,own_}{silence_before_the_claim,silence_at_the_commit,read_only_sessions_are_replaced,new_password_reaches_all_connections})
     sql "$database" "SELECT FROM idempotency_configure('wait_timeout', NULL)"
   fi
   start_http_server env "${timeouts[@]}" "${@:2}"

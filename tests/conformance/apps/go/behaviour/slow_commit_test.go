@@ -114,6 +114,7 @@ func (s *shop) count(rows string, arguments ...any) (count int) {
 func (s *shop) expectCommitToOutlastItsRequest() response {
 	s.expectProblem(s.post("/", s.key, ""), 503, "service_unavailable")
 	expect(s.T, "waiting commits", s.count("pg_stat_activity WHERE wait_event = 'SyncRep'"), 1)
+	expect(s.T, "lost connections", len(s.log.with("reconnecting")), 0)
 	nameStandby("")
 	expect(s.T, "error of Shutdown", s.once.Shutdown(s.Context()), nil)
 	return s.post("/", s.key, "")
