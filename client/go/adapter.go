@@ -17,7 +17,7 @@ import (
 type AtMostOnce struct {
 	options    Options
 	log        logger
-	store      store
+	store      sharedStore
 	background background
 	turns      turns
 	running    atomic.Int64 // the calls of serve with a key that have not returned
@@ -42,9 +42,10 @@ func New(keys *sql.DB, options Options) *AtMostOnce {
 	once := &AtMostOnce{
 		options: options,
 		log:     log,
-		store: store{
+		store: sharedStore{
 			connections: connections{pool: keys, log: log},
 			timeout:     options.DatabaseTimeout,
+			seats:       seats{rows: map[sizedPool]*seatRow{}},
 		},
 	}
 	once.background.timeout = once.store.timeoutOr(timeToOpen)
@@ -171,8 +172,9 @@ func (once *AtMostOnce) refuseMissingKey(r *http.Request) reply {
 		"key_format": "text",
 	})
 	var refusal reply
-	err := once.store.withRetries(timeToOpen, func(timeout time.Duration) (err error) {
-		refusal, err = once.store.callForReply(timeout, openKey, request)
+	store := once.store.forRequest(r)
+	err := store.withRetries(timeToOpen, func(timeout time.Duration) (err error) {
+		refusal, err = store.callForReply(timeout, openKey, request)
 		return err
 	})
 	if err != nil {

@@ -8,37 +8,97 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"time"
 )
 
 func savepoint(call int) string {
 	return "SAVEPOINT pg_idempotency_" + strconv.Itoa(call)
 }
 
-// join runs the work of InTx behind a savepoint. Releasing that would cost another round trip.
-func (t *transaction) join(db Database, work func(tx any) error) (err error) {
+// timeForOneCall ends the wait of a goroutine for the call that has started it and waits for it.
+const timeForOneCall = 30 * time.Second
+
+var errHasSucceeded = errors.New("the key's transaction has ended with a success")
+
+// join runs the work of InTx in the key's transaction, unless it returns errHasSucceeded.
+func (t *transaction) join(ctx context.Context, db Database, work func(tx any) error) error {
+	if t.hasSucceeded.Load() {
+		return errHasSucceeded
+	}
 	if db != t.database {
 		return t.refuse("on another DB than the route's Rules.Atomic")
 	}
-	if !t.lock.TryLock() {
-		return t.refuse("while the transaction was in use. Pass the transaction on instead")
+	if err := t.awaitOtherCalls(ctx); err != nil {
+		return err
 	}
+	defer func() { <-t.caller }()
+	t.lock.Lock()
 	defer t.lock.Unlock()
-	if t.session == nil {
-		return t.refuse("after the response, or after Claim returned false")
+	switch cause := t.doomedBy.Load(); {
+	case t.hasSucceeded.Load():
+		return errHasSucceeded
+	case cause != nil: // without the cause's SQLSTATE, so that a loop of retries ends
+		return fmt.Errorf("idempotency: the request has already failed: %v", *cause)
+	case t.session == nil:
+		return t.refuse("after an error response, or after Claim returned false")
 	}
+	return t.runCall(ctx, work)
+}
+
+func (t *transaction) awaitOtherCalls(ctx context.Context) error {
+	const nested = "while the transaction was in use. Pass the transaction on instead"
+	select {
+	case t.caller <- struct{}{}:
+		return nil
+	default:
+	}
+	if isInsideWork() {
+		return t.refuse(nested)
+	}
+	ticker := time.NewTicker(timeForOneCall)
+	defer ticker.Stop()
+	for {
+		running := t.runningCall.Load()
+		select {
+		case t.caller <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-ticker.C:
+			if running != 0 && running == t.runningCall.Load() {
+				return t.refuse(nested)
+			}
+		}
+	}
+}
+
+// runCall runs the work behind a savepoint. Each open savepoint holds a lock, so the next call
+// releases it in the same round trip. The first one stays, because an error response needs it.
+func (t *transaction) runCall(ctx context.Context, work func(tx any) error) (err error) {
 	t.calls++
-	if err := t.exec(savepoint(t.calls)); err != nil {
+	statement := savepoint(t.calls)
+	if t.calls > 2 {
+		statement = "RELEASE " + savepoint(t.calls-1) + "; " + statement
+	}
+	if err := t.exec(statement); err != nil {
 		return t.doom(err)
 	}
 
+	t.runningCall.Store(int64(t.calls))
+	t.watchdog.allow(patienceDuringCall)
 	hasReturned := false
 	defer func() {
+		t.runningCall.Store(0)
+		t.watchdog.allow(patienceBetweenCalls)
 		if err != nil || !hasReturned { // the handler may recover from a panic
 			t.undoCall(err)
 		}
 	}()
 	err = work(t.session.tx)
 	hasReturned = true
+	if err == nil {
+		err = ctx.Err() // an ordinary transaction would not commit either
+	}
 	return err
 }
 
@@ -48,6 +108,9 @@ func (t *transaction) undoCall(cause error) {
 		t.sqlStates, t.lastError = append(t.sqlStates, state), cause
 	} else if errors.Is(cause, context.DeadlineExceeded) || errors.Is(cause, context.Canceled) {
 		t.sqlStates = append(t.sqlStates, "57014")
+	}
+	if hasState(cause, "40001") { // only a new snapshot can help
+		t.doom(cause)
 	}
 	if hasState(cause, "25001", "2D000", "IK002") {
 		t.doom(fmt.Errorf("the key's transaction does not allow this statement: %w", cause))
@@ -87,7 +150,11 @@ func (t *transaction) finish(e *exchange, result *claimResult, hasReturned bool)
 		if late.next == "stored" {
 			t.report.event(Stored, end.Status, "")
 		}
+		t.runHooks()
 	})
+	if err == nil {
+		t.runHooks()
+	}
 
 	switch {
 	case err != nil:
@@ -106,6 +173,12 @@ func (t *transaction) finish(e *exchange, result *claimResult, hasReturned bool)
 	default:
 		t.report.event(NotStored, end.Status, "")
 		e.response.release(reply{})
+	}
+}
+
+func (t *transaction) runHooks() {
+	if t.hasSucceeded.Load() {
+		t.hooks.run()
 	}
 }
 

@@ -37,11 +37,13 @@ type connections struct {
 
 // query takes the connection itself. The pool's own QueryRow can repeat a statement in silence,
 // and does not tell a lost reply from a server that it has never reached.
-func (c *connections) query(p patience, statement string, arguments []any, columns ...any) error {
+func (c *connections) query(
+	values context.Context, p patience, statement string, arguments, columns []any,
+) error {
 	if p.timeout <= 0 { // a job in the background has used up its time
 		return &databaseError{cause: errNoReply}
 	}
-	connection, err := c.takeOrReconnect(p.timeout)
+	connection, err := c.takeOrReconnect(values, p.timeout)
 	if err != nil {
 		return err
 	}
@@ -63,14 +65,18 @@ func (c *connections) query(p patience, statement string, arguments []any, colum
 		c.log.warn("discarding a connection, because its server is read-only")
 		destroy(connection)
 		failure.wasDiscarded = true
+	case hasState(err, "42501"): // the session keeps a role that a hook of the pool has set
+		destroy(connection)
 	case isConnectionLost(failure) && !errors.Is(err, sql.ErrNoRows):
 		c.log.warn("lost a connection to PostgreSQL: " + err.Error())
 	}
 	return failure
 }
 
-func (c *connections) takeOrReconnect(timeout time.Duration) (*sql.Conn, error) {
-	connection, err := c.take(timeout)
+func (c *connections) takeOrReconnect(
+	values context.Context, timeout time.Duration,
+) (*sql.Conn, error) {
+	connection, err := c.take(values, timeout)
 	if errors.Is(err, errNoReply) {
 		c.discardIdle(err)
 	}
@@ -81,15 +87,20 @@ func (c *connections) takeOrReconnect(timeout time.Duration) (*sql.Conn, error) 
 }
 
 // take can meet a silent server too, because pgx pings a connection that has been idle.
-func (c *connections) take(timeout time.Duration) (*sql.Conn, error) {
+func (c *connections) take(values context.Context, timeout time.Duration) (*sql.Conn, error) {
 	deadline := time.Now().Add(timeout)
-	ctx, cancel := context.WithDeadline(context.Background(), deadline)
+	ctx, cancel := context.WithDeadline(values, deadline)
 	defer cancel()
 	connection, err := c.pool.Conn(ctx)
 	if err != nil && time.Until(deadline) <= 0 { // a dial can time out just before its context
-		return nil, fmt.Errorf("%w: got no connection within %v (%v)", errNoReply, timeout, err)
+		return nil, fmt.Errorf("%w (%v)", noConnectionWithin(timeout), err)
 	}
 	return connection, err
+}
+
+func noConnectionWithin(timeout time.Duration) error {
+	return fmt.Errorf("no connection came within %v, so the pool is exhausted or %w",
+		timeout, errNoReply)
 }
 
 // discardIdle follows a missed deadline. The idle connections lead to the same server, so each of
@@ -98,7 +109,8 @@ func (c *connections) discardIdle(cause error) {
 	c.log.warn("reconnecting, because " + cause.Error())
 	for left := c.pool.Stats().Idle; left > 0; left = min(left-1, c.pool.Stats().Idle) {
 		// If the time ends during pgx's ping, the pool closes that connection by itself.
-		if connection, err := c.take(timeToTakeIdleConnection); err == nil {
+		connection, err := c.take(context.Background(), timeToTakeIdleConnection)
+		if err == nil {
 			destroy(connection)
 		}
 	}

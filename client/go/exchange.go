@@ -172,19 +172,19 @@ func (e *exchange) open(
 func (e *exchange) newHolder(
 	r *http.Request, report reporter, rules Rules, request opening,
 ) holder {
-	once := e.once
+	once, store := e.once, e.once.store.forRequest(r)
 	if rules.TTL != 0 {
 		request.TTL = fmt.Sprintf("%f seconds", rules.TTL.Seconds())
 	}
 	if rules.Atomic == nil {
 		request.Attempt = randomUUID()
 		return &attempt{
-			store: &once.store, background: &once.background, report: report, opening: request,
+			store: store, background: &once.background, report: report, opening: request,
 		}
 	}
 	t := &transaction{
-		store: &once.store, turns: &once.turns, report: report, opening: request,
-		database: rules.Atomic,
+		store: store, turns: &once.turns, report: report, opening: request,
+		database: rules.Atomic, cancelHandler: e.hangUp.cancel, caller: make(chan struct{}, 1),
 	}
 	t.deadline, _ = r.Context().Deadline()
 	e.transaction.Store(t)

@@ -22,6 +22,7 @@ type session struct {
 	interrupt func()   // closes the socket, even during a statement
 	release   func()   // returns the connection, unless the end of the transaction does that
 
+	values                context.Context // of the request
 	log                   logger
 	usesLibPq             bool
 	isDiscarded, isSilent bool
@@ -38,20 +39,26 @@ type nativeTx[Row nativeRow, Tag any] interface {
 }
 
 func beginSQL(
-	timeout time.Duration, keys *connections, pool *sql.DB, options *sql.TxOptions,
+	keys *store, timeout time.Duration, pool *sql.DB, options *sql.TxOptions,
 ) (*session, error) {
-	from := connections{pool: pool, log: keys.log}
-	connection, err := from.takeOrReconnect(timeout)
-	if err != nil {
-		return nil, err
+	leaveSeat := keys.seats.take(pool, timeout)
+	if leaveSeat == nil {
+		return nil, withAdviceAboutPool(&databaseError{cause: noConnectionWithin(timeout)})
 	}
-	s := &session{log: from.log, usesLibPq: usesLibPq(pool), interrupt: interrupterOf(connection)}
-	s.socket = socketOf(driverConnectionOf(connection))
+	from := connections{pool: pool, log: keys.connections.log}
+	connection, err := from.takeOrReconnect(keys.values, timeout)
+	if err != nil {
+		leaveSeat()
+		return nil, withAdviceAboutPool(err)
+	}
+	s := &session{values: keys.values, log: from.log, usesLibPq: usesLibPq(pool)}
+	s.socket, s.interrupt = socketOf(driverConnectionOf(connection)), interrupterOf(connection)
 	s.release = func() {
 		if s.isDiscarded {
 			destroy(connection)
 		}
 		_ = connection.Close()
+		leaveSeat()
 		if s.isSilent {
 			from.discardIdle(errNoReply)
 		}
@@ -59,11 +66,11 @@ func beginSQL(
 	var tx *sql.Tx
 	err = s.within(timeout, func(context.Context) (err error) {
 		// database/sql would roll back when the context ends, so only interrupt limits this.
-		tx, err = connection.BeginTx(context.Background(), options)
+		tx, err = connection.BeginTx(s.values, options)
 		return err
 	})
 	if hasState(err, "0A000") { // a standby refuses lib/pq's BEGIN READ WRITE
-		err = s.leaveReadOnly(keys, err)
+		err = s.leaveReadOnly(&keys.connections, err)
 	}
 	if err != nil {
 		s.release()
@@ -83,16 +90,19 @@ func beginSQL(
 }
 
 func beginPgx[Tx nativeTx[Row, Tag], Row nativeRow, Tag any](
-	timeout time.Duration, log logger, begin func(context.Context) (Tx, error),
+	keys *store, timeout time.Duration, begin func(context.Context) (Tx, error),
 ) (*session, error) {
-	s := &session{log: log, interrupt: func() {}, release: func() {}}
-	var tx Tx
-	err := s.within(timeout, func(ctx context.Context) (err error) {
-		tx, err = begin(ctx)
-		return err
-	})
-	if err != nil {
-		return nil, err
+	s := &session{values: keys.values, log: keys.connections.log, release: func() {}}
+	s.interrupt = func() {}
+	ctx, cancel := context.WithTimeout(s.values, timeout)
+	defer cancel()
+	tx, err := begin(ctx)
+	if err != nil && ctx.Err() != nil {
+		err = withAdviceAboutPool(noConnectionWithin(timeout))
+		s.log.warn(err.Error())
+		return nil, &databaseError{cause: err}
+	} else if err != nil {
+		return nil, s.failureOf(err)
 	}
 	if s.socket = socketOf(tx); s.socket != nil {
 		s.interrupt = func() { _ = s.socket.Close() }
@@ -108,12 +118,21 @@ func beginPgx[Tx nativeTx[Row, Tag], Row nativeRow, Tag any](
 	return s, nil
 }
 
+const adviceAboutPool = "If handlers also use the pool outside of InTx, give InTx its own pool"
+
+func withAdviceAboutPool(err error) error {
+	if errors.Is(err, errNoReply) {
+		return fmt.Errorf("%w. %s", err, adviceAboutPool)
+	}
+	return err
+}
+
 var errEndedByHandler = errors.New("the key's transaction has ended early. " +
 	"The function in InTx must not commit or roll back")
 
 // within discards the connection if the statement misses its deadline.
 func (s *session) within(limit time.Duration, statement func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	ctx, cancel := context.WithTimeout(s.values, limit)
 	defer cancel()
 	interruption := time.AfterFunc(limit+timeToCancel, s.interrupt)
 	err := statement(ctx)
@@ -127,7 +146,7 @@ func (s *session) within(limit time.Duration, statement func(context.Context) er
 }
 
 func (s *session) awaitCommit(probeAt time.Time) error {
-	commit := func() error { return s.commit(context.Background()) }
+	commit := func() error { return s.commit(s.values) }
 	return s.failureOf(awaitCommit(s.socket, probeAt, silenceForRows, commit))
 }
 

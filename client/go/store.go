@@ -3,6 +3,7 @@
 package idempotency
 
 import (
+	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
@@ -33,6 +34,7 @@ type ending struct {
 	Temporary  bool        `json:"temporary,omitempty"`
 	Incomplete bool        `json:"incomplete,omitempty"`
 	Marked     bool        `json:"marked,omitempty"`
+	HasEffect  bool        `json:"has_effect,omitempty"`
 	Undone     bool        `json:"undone,omitempty"`
 	SQLStates  []string    `json:"sqlstates,omitempty"`
 	body       []byte
@@ -55,12 +57,24 @@ type installation struct {
 	errorURL     string
 }
 
+// A store runs the statements of one request.
 type store struct {
+	*sharedStore
+	values context.Context // for the hooks of the pools, which may choose a tenant. It never ends.
+}
+
+type sharedStore struct {
 	connections      connections
+	seats            seats
 	timeout          time.Duration // Options.DatabaseTimeout
 	installation     atomic.Pointer[installation]
 	refusesMarkFirst atomic.Bool // the database is older than 1.7
 	lacksStandby     atomic.Bool // the latest reply said that commits wait for no standby
+	hidesValues      atomic.Bool // with those, the pool for keys chooses a role without our grants
+}
+
+func (s *sharedStore) forRequest(r *http.Request) *store {
+	return &store{sharedStore: s, values: context.WithoutCancel(r.Context())}
 }
 
 const (
@@ -68,7 +82,7 @@ const (
 	selectNoStandby = "current_setting('synchronous_standby_names') = ''"
 
 	findSchema = `
-		SELECT pronamespace::regnamespace::text, is_usable, quote_ident(current_user)
+		SELECT pronamespace::regnamespace::text, quote_ident(current_user)
 		FROM pg_catalog.pg_proc, pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable
 		WHERE proname = 'idempotency_open'
 		ORDER BY is_usable DESC, pg_catalog.pg_function_is_visible(oid) DESC,
@@ -164,11 +178,27 @@ func (s *store) call(
 	if statement == openKey || statement == markKey {
 		allowed.keyWait = found.waitLimit
 	}
-	err = s.connections.query(allowed, found.qualify(statement), arguments, columns...)
+	err = s.query(allowed, found.qualify(statement), arguments, columns...)
 	if haveMoved(err) {
 		s.installation.Store(nil)
 	}
 	return found, found.explain(err)
+}
+
+// query runs on the pool for keys. That pool may be a copy of the application's, whose hook
+// switches to the request's role. If that role lacks our grants, we fall back on the login.
+func (s *store) query(p patience, statement string, arguments []any, columns ...any) error {
+	if !s.hidesValues.Load() {
+		err := s.connections.query(s.values, p, statement, arguments, columns)
+		if !hasState(err, "42501") {
+			return err
+		}
+	}
+	err := s.connections.query(context.Background(), p, statement, arguments, columns)
+	if err == nil {
+		s.hidesValues.Store(true)
+	}
+	return err
 }
 
 func (s *store) knownInstallation(timeout time.Duration) (*installation, error) {
@@ -184,21 +214,18 @@ func (s *store) knownInstallation(timeout time.Duration) (*installation, error) 
 
 func (s *store) findInstallation(timeout time.Duration) (*installation, error) {
 	var found installation
-	var isUsable bool
 	allowed := patience{timeout: timeout}
-	err := s.connections.query(allowed, findSchema, nil, &found.schema, &isUsable, &found.role)
+	err := s.query(allowed, findSchema, nil, &found.schema, &found.role)
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, errors.New("the database lacks the functions of pg_idempotency. " +
 			"Install or update them: migrations/migrate portable DATABASE --schema idempotency")
 	} else if err != nil {
 		return nil, err
-	} else if !isUsable {
-		return nil, found.missingGrant(fmt.Errorf("it may not use the schema %s", found.schema))
 	}
 
 	var milliseconds int64
 	var lacksStandby bool
-	err = s.connections.query(allowed, found.qualify(readSettings), nil,
+	err = s.query(allowed, found.qualify(readSettings), nil,
 		&milliseconds, &found.errorURL, &lacksStandby)
 	s.lacksStandby.Store(lacksStandby)
 	found.waitLimit = time.Duration(milliseconds) * time.Millisecond
@@ -210,16 +237,13 @@ func (i *installation) qualify(statement string) string {
 }
 
 func (i *installation) explain(err error) error {
-	if hasState(err, "42501") {
-		return i.missingGrant(err)
+	if !hasState(err, "42501") {
+		return err
 	}
-	return err
-}
-
-func (i *installation) missingGrant(cause error) error {
 	return fmt.Errorf("the role %s may not use pg_idempotency (%w). Run as an administrator: "+
 		"GRANT idempotency_app TO %[1]s; If that role was created after the installation, "+
-		"install again, which grants its privileges", i.role, cause)
+		"install again, which grants its privileges. A role that your pool or handler "+
+		"switches to needs that grant too", i.role, err)
 }
 
 // unescaper undoes the escapes beyond ASCII that json.Marshal writes, because jsonb refuses them

@@ -22,9 +22,17 @@ type transaction struct {
 	database Database
 	deadline time.Time // of the request, or zero
 
+	cancelHandler context.CancelFunc
+	watchdog      watchdog
+	hooks         hooks
+
 	installation *installation
 	claim        *claim
 	doomedBy     atomic.Pointer[error] // once this is set, nothing commits
+	hasSucceeded atomic.Bool           // the transaction has ended, and the client gets a success
+
+	caller      chan struct{} // has room for the one call of InTx whose turn it is
+	runningCall atomic.Int64  // the number of the call whose function is running, or 0
 
 	// lock guards the fields below. InTx holds it, because its work can outlast the handler.
 	lock      sync.Mutex
@@ -62,8 +70,20 @@ func (t *transaction) open(client context.Context) (opened reply, err error) {
 	}()
 	if opened, err = t.openAfter(nil); err == nil && opened.next == "run" {
 		t.claim = opened.claim
+		t.watchdog.allow(patienceBetweenCalls)
+		context.AfterFunc(client, func() { t.watchdog.start(t.giveUp) })
 	}
 	return opened, err
+}
+
+// giveUp frees the connection of a stuck handler. The context ends a wait inside InTx.
+func (t *transaction) giveUp() {
+	t.report.logError(errStuck.Error())
+	t.doom(errStuck)
+	t.cancelHandler()
+	t.lock.Lock()
+	defer t.lock.Unlock()
+	t.endSession()
 }
 
 func requestInProgress(found *installation) reply {
@@ -96,7 +116,7 @@ func (t *transaction) tryToOpen(timeout time.Duration, previous any) (opened rep
 	if t.installation, err = t.store.knownInstallation(timeout); err != nil {
 		return reply{}, err
 	}
-	t.session, err = t.database.beginForKey(t.timeToBegin(timeout), &t.store.connections)
+	t.session, err = t.database.beginForKey(t.store, t.timeToBegin(timeout))
 	if err != nil {
 		return reply{}, err
 	}
@@ -120,6 +140,7 @@ func (t *transaction) timeToBegin(timeout time.Duration) time.Duration {
 func (t *transaction) free() {
 	t.lock.Lock()
 	defer t.lock.Unlock()
+	t.watchdog.stop()
 	t.endSession()
 	t.turns.end(t.turn())
 }
@@ -137,6 +158,14 @@ func (t *transaction) close(handler context.Context, end ending) (reply, error) 
 	t.lock.Lock()
 	defer t.lock.Unlock()
 	defer t.endSession()
+	t.watchdog.stop()
+	closed, err := t.commitOrRefuse(handler, end)
+	isHandlersResponse := closed.next == "stored" || closed.status == 0
+	t.hasSucceeded.Store(err == nil && end.Status < 400 && isHandlersResponse)
+	return closed, err
+}
+
+func (t *transaction) commitOrRefuse(handler context.Context, end ending) (reply, error) {
 	switch cause := t.doomedBy.Load(); {
 	case cause != nil:
 		return reply{}, *cause
@@ -163,6 +192,7 @@ func (t *transaction) close(handler context.Context, end ending) (reply, error) 
 func (t *transaction) closeKey(end ending) (reply, error) {
 	end.SQLStates = t.sqlStates
 	end.Undone = end.Undone || end.Status >= 400
+	end.HasEffect = !end.Undone && t.hooks.exist()
 	if end.Undone && t.calls > 0 {
 		if err := t.exec("ROLLBACK TO " + savepoint(1)); err != nil {
 			return reply{}, err

@@ -30,6 +30,7 @@ type (
 func chooseDatabase(dsn string) {
 	switch os.Getenv("SERVICE") {
 	case "go_atomic", "go_atomic_pq":
+		pool.SetMaxOpenConns(5) // keys leave one connection free
 		database = idempotency.SQL(pool, nil)
 	case "go_atomic_pgxpool":
 		config := must(pgxpool.ParseConfig(dsn + " pool_max_conns=4"))

@@ -143,18 +143,16 @@ func TestWriteThroughThePoolIsNotCoveredAndIsLogged(t *testing.T) {
 	s.expectLogged("ran no statement through InTx")
 }
 
-func TestInTxIsRefusedAfterTheResponseAndInAReplay(t *testing.T) {
-	s, requests := newAtomicShop(t), make(chan *http.Request, 2)
+func TestInTxIsRefusedInAReplay(t *testing.T) {
+	s := newAtomicShop(t)
 	s.serve(s.once.WrapServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.once.Claim(w, r, "ann")
 		s.order(r, nothingMore)
 		created(w, r)
-		requests <- r.WithContext(context.WithoutCancel(r.Context()))
 	})))
 	s.expectOrders(s.post("/", s.key, ""), 201, 1)
-	expect(t, "refused", s.order(<-requests, nothingMore) != nil, true)
-	s.expectLogged("after the response")
 	s.expectOrders(s.post("/", s.key, ""), 201, 1)
+	s.expectLogged("after Claim returned false")
 }
 
 func TestNothingCommitsAfterATimeoutHasResponded(t *testing.T) {
