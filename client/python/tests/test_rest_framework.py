@@ -151,11 +151,14 @@ def test_wrong_token_gets_the_response_of_the_view(route):
 def test_example_of_the_readme_protects_a_token_without_a_user(monkeypatch):
     names = {}
     exec(manual.example("django-token-principal"), names)
-    device = type("Device", (), {"pk": 1})()
-    monkeypatch.setattr(Token, "authenticate_credentials", lambda *_: (AnonymousUser(), device))
+    token = type("AccessToken", (), {"pk": 1, "application_id": 7})()
+    monkeypatch.setattr(Token, "authenticate_credentials", lambda *_: (AnonymousUser(), token))
+    key = new_key()
     with override_settings(IDEMPOTENCY_PRINCIPAL=names["get_user"]):
-        assert post("/oauth", new_key(), "secret").status_code == 201
-    assert principals() == [principal_id("Device:1")]
+        assert post("/oauth", key, "secret").status_code == 201
+        token.pk = 2  # the client has renewed its token
+        assert post("/oauth", key, "secret").headers.get("Idempotent-Replay") == "true"
+    assert principals() == [principal_id("application:7")]
 
 
 def user_of_token(request):

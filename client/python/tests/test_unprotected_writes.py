@@ -6,6 +6,7 @@ import contextlib
 import functools
 import io
 import types
+import uuid
 from typing import Any, Callable
 
 import django.db
@@ -195,7 +196,11 @@ def test_readme_verifies_a_token_in_the_principal_of_flask(
     claims = {name: {"sub": name, "type": "access"} for name in ("ada", "disabled")}
     claims["refresh"] = {"sub": "ada", "type": "refresh"}
     names: dict[str, Any] = {"decode_token": claims.__getitem__, "PyJWTError": KeyError}
-    names.update(contextlib=contextlib, current_user=types.SimpleNamespace(get_id=lambda: session))
+    # An application can override get_id() to end sessions, so here it changes with each call.
+    user = types.SimpleNamespace(get_id=lambda: session and uuid.uuid4().hex)
+    if session:
+        user.id = session  # the anonymous user of Flask-Login has no id
+    names.update(contextlib=contextlib, current_user=user)
     names["JWTExtendedException"] = KeyError
     names["find_user"] = lambda name: types.SimpleNamespace(id=name, is_active=name == "ada")
     exec(manual.example("flask-token-principal"), names)
