@@ -28,6 +28,8 @@ const DECODERS = new Map([
 
 /** @type {WeakMap<object, Spool>} The temporary files from which requests get their bodies. */
 const spools = new WeakMap();
+/** @type {WeakMap<object, Buffer | Spool>} The bodies that we have read and put back. */
+const peeked = new WeakMap();
 
 /** @param {Request} request */
 const isMultipart = ({ headers }) => /^multipart\//i.test(headers['content-type'] ?? '');
@@ -208,10 +210,20 @@ function endBody(request, { isPassedOn }) {
 }
 
 /**
+ * Whether only we have read the body, for a handler that has then passed the request on.
+ * @param {any} stream
+ */
+const isPutBack = (stream) =>
+  peeked.has(stream) && !stream.readableFlowing && !stream.readableEnded;
+
+/**
  * Whether the handler gets the body as a stream, which it can read only once.
  * @param {Request} request
  */
-const hasStream = (request) => !isEmpty(request) && isUnread(request.raw ?? request);
+function hasStream(request) {
+  const stream = request.raw ?? request;
+  return !isEmpty(request) && (isUnread(stream) || isPutBack(stream));
+}
 
 /**
  * Whether a parser has got to the end of the body. formidable reports its files at the last
@@ -244,8 +256,11 @@ async function sentBodyOf(request) {
   if (Buffer.isBuffer(sent) || sent instanceof Spool) return sent;
   if (isEmpty(request)) return Buffer.alloc(0);
   if (sent !== undefined && isParsed(request)) return sent;
-  if (isUnread(stream)) return peek(stream);
-  throw unsupportedBody(BODY_IS_GONE);
+  if (isPutBack(stream)) return peeked.get(stream);
+  if (!isUnread(stream)) throw unsupportedBody(BODY_IS_GONE);
+  const body = await peek(stream);
+  peeked.set(stream, body);
+  return body;
 }
 
 /**
