@@ -40,6 +40,7 @@ const { andThen } = require('./waiting.js');
  * @property {Options} options with the name of the header in lower case
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
  * @property {boolean} hasRuleFunction whether the option routes is a function
+ * @property {(request: Request) => void} forgetRules makes rulesFor() ask that function again
  * @property {boolean} hasTenants whether the option tenant is set
  * @property {import('./internal/unprotected_writes_advice.js').Advice} advice the warnings for the
  *   adapter's framework
@@ -252,6 +253,15 @@ class Exchange {
   logged(error) {
     this.#route.report('failed', { status: 500, error });
     return error;
+  }
+
+  /**
+   * Reports and returns an error. Whatever the application responds to it is not stored.
+   * @param {string} text follows the route's name
+   */
+  fail(text) {
+    this.#context.hasFailed = true;
+    return this.#route.logged(this.#route.error(text));
   }
 
   /**

@@ -2,45 +2,131 @@
 // The option claimEarly of idempotentRoutes(). We cannot know which handler of an Express route
 // authenticates, so a checkpoint before each handler claims the key if the user is known by then.
 const { carriesKey, isProtected, isWrite, rulesOf } = require('../exchange.js');
-const { keepReadable } = require('../http/body.js');
-const { textOfId } = require('../key.js');
+const { hasStream, keepReadable } = require('../http/body.js');
+const { principalOf, textOfId } = require('../key.js');
 const { scope } = require('../scope.js');
 const { current } = require('../transaction.js');
+const { andThen } = require('../waiting.js');
 
+/** @typedef {import('../exchange.js').Exchange} Exchange */
 /** @typedef {import('../exchange.js').Shared} Shared */
 /** @typedef {import('../http/messages.js').ExpressRequest} Request */
 /** @typedef {import('../express.js').Middleware} Middleware */
 
 // Matches what an id such as `user-${req.user?.id}` contains before the authentication.
 const MISSING_VALUE = /undefined|(?<![a-z])null(?![a-z])/;
+// The same after a sign-out. It is narrower, so that a change to jo.null@example.com is noticed.
+const REMOVED_VALUE = /undefined|\bnull$/;
+const BODY_MEMBER = /^(body|rawBody|files?|fields)$/;
 
 const ONLY_LAST_HANDLER =
   'is protected only in its last handler, so a retry runs the earlier handlers again, and they ' +
   'may write twice or refuse the retry.';
 const UNCHOSEN =
-  `${ONLY_LAST_HANDLER} Call idempotentRoutes(app, { claimEarly: true }), or set claimEarly to ` +
-  'false if those handlers only authenticate and check permissions.';
+  `${ONLY_LAST_HANDLER} Add protection.middleware to the route, right after its authentication. ` +
+  'If you cannot edit the route, see idempotentRoutes(app, { claimEarly: true }) and its ' +
+  'conditions in the README. Set claimEarly to false if those handlers only authenticate and ' +
+  'check permissions.';
 const UNKNOWN_SENDER =
-  `${ONLY_LAST_HANDLER} claimEarly has no effect for a guest, or if tenant() returns nothing. ` +
-  'Add protection.middleware to the route, right after its authentication.';
+  `${ONLY_LAST_HANDLER} claimEarly has no effect for a guest, if tenant() returns nothing, or if ` +
+  'an id contains "null" or "undefined". Add protection.middleware to the route, right after its ' +
+  'authentication.';
+const KNOWN_AT_ONCE =
+  'claimed its key as soon as claimEarly asked principal(), so a replay skips the rest of the ' +
+  'route. That is safe if the request was authenticated by then. But if principal() returns a ' +
+  'constant or a fallback, anybody who has the key gets the stored response. To be sure, replace ' +
+  'claimEarly with protection.middleware right after your authentication. Other routes may do ' +
+  'the same, and are not logged.';
+const WAITED_FOR_BODY =
+  'claimed its key late, because the function routes reads the body, which was not parsed yet. A ' +
+  'retry runs the earlier handlers again, and they may write twice. Parse the body before them, ' +
+  'or let that function read only the bodies that it needs.';
+const OTHER_OWNER =
+  'changed its user or tenant after claimEarly had claimed the key, so one user could get the ' +
+  "response of another. Replace claimEarly with protection.middleware after each route's last " +
+  'change of the user or tenant.';
 
 /**
- * For each request that a checkpoint has claimed, a function that runs a call under that claim.
- * @type {WeakMap<Request, (call: () => unknown) => unknown>}
+ * For each request that a checkpoint has claimed, a function that runs a call under that claim, or
+ * passes an error to next().
+ * @type {WeakMap<Request, (call: () => unknown, next: (error: unknown) => void) => unknown>}
  */
 const claims = new WeakMap();
+/** @type {WeakSet<Request>} The requests that have passed a checkpoint without a user. */
+const seenAnonymous = new WeakSet();
+/** @type {WeakMap<Request, number>} How many handlers ran while the claim waited for the body. */
+const waitsForBody = new WeakMap();
+
+/**
+ * The id that an option returns now, if any. It is a promise only if the option is asynchronous.
+ * @param {Shared} shared
+ * @param {Request} request
+ * @param {'principal' | 'tenant'} option
+ * @returns {string | undefined | Promise<string | undefined>}
+ */
+function idOf({ options }, request, option) {
+  // req.user.id throws before the authentication. A lasting error surfaces at the last handler.
+  try {
+    /** @type {any} */
+    const id = options[option](request);
+    if (typeof id?.then !== 'function') return textOfId(id, option);
+    const text = Promise.resolve(id).then((value) => textOfId(value, option));
+    return text.catch(() => undefined);
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Whether the request now has another user or tenant than its key. A sign-out does not count.
+ * @param {Shared} shared
+ * @param {Request} request
+ * @param {import('../exchange.js').Identity} claimed
+ */
+function hasOtherOwner(shared, request, claimed) {
+  const ask = (/** @type {'principal' | 'tenant'} */ option) =>
+    andThen(idOf(shared, request, option), (id) => (REMOVED_VALUE.test(`${id}`) ? undefined : id));
+  return andThen(ask('principal'), (user) => {
+    if (user === undefined) return false;
+    return andThen(
+      ask('tenant'),
+      (tenant = claimed.tenant) =>
+        principalOf(user, tenant) !== principalOf(claimed.user, claimed.tenant),
+    );
+  });
+}
 
 /**
  * Remembers our async context, because middleware that calls next() from a callback can lose it,
  * and we would then miss the writes of the later handlers.
- * @param {Request} request
+ * @param {Shared} shared
+ * @param {Exchange} exchange
+ * @param {Parameters<Middleware>} args
  */
-function rememberClaim(request) {
+function rememberClaim(shared, exchange, [request, response]) {
+  const { identity } = exchange;
   const own = scope.getStore();
   const transaction = current.getStore();
-  claims.set(request, (call) =>
-    scope.getStore() === own ? call() : scope.run(own, () => current.run(transaction, call)),
-  );
+  const underClaim = (/** @type {() => unknown} */ call) =>
+    scope.getStore() === own ? call() : scope.run(own, () => current.run(transaction, call));
+  claims.set(request, (call, next) => {
+    if (!identity || response.writableEnded) return underClaim(call);
+    const whileReadable = keepReadable(request);
+    // A query of principal() must neither wait for a second connection nor mark the key.
+    const hasChanged = scope.run(undefined, () =>
+      current.run(transaction, () => hasOtherOwner(shared, request, identity)),
+    );
+    const proceed = (/** @type {boolean} */ mustFail) =>
+      underClaim(() => (mustFail ? next(exchange.fail(OTHER_OWNER)) : whileReadable(call)));
+    if (!(hasChanged instanceof Promise)) return proceed(hasChanged);
+    // A handler may have begun to listen to the body, and the next one must not miss its start.
+    const paused = request.readableFlowing ? request.pause() : undefined;
+    const resumeAndProceed = (/** @type {boolean} */ mustFail) => {
+      paused?.resume();
+      return proceed(mustFail);
+    };
+    return hasChanged.then(resumeAndProceed).catch(next);
+  });
 }
 
 /**
@@ -51,7 +137,7 @@ function rememberClaim(request) {
  */
 const unlessClaimed = (claiming, plain) => (request, response, next) => {
   const underClaim = claims.get(request);
-  if (underClaim) return underClaim(() => plain(request, response, next));
+  if (underClaim) return underClaim(() => plain(request, response, next), next);
   return claiming(request, response, next);
 };
 
@@ -60,46 +146,94 @@ const unlessClaimed = (claiming, plain) => (request, response, next) => {
  * @param {Request} request
  * @param {'principal' | 'tenant'} option
  */
-async function isKnown({ options }, request, option) {
-  try {
-    const id = textOfId(await options[option](request), option);
-    return id !== undefined && !MISSING_VALUE.test(id);
-  } catch {
-    // req.user.id throws before the authentication. A lasting error surfaces at the last handler.
-    return false;
-  }
+async function isKnown(shared, request, option) {
+  const id = await idOf(shared, request, option);
+  return id !== undefined && !MISSING_VALUE.test(id);
 }
 
 /**
- * Whether the owner of the key is known. A guest does not count, because a later handler may still
- * authenticate the request.
+ * Whether the function in the option routes reads a body that is not parsed yet. We find out with a
+ * trial call, whose result and errors do not count.
+ * @param {Shared} shared
+ * @param {Request} request
+ */
+async function rulesLackBody(shared, request) {
+  if (!shared.hasRuleFunction || !hasStream(request)) return false;
+  let readsBody = false;
+  const watched = new Proxy(request, {
+    get(target, name) {
+      readsBody ||= BODY_MEMBER.test(String(name));
+      return Reflect.get(target, name);
+    },
+  });
+  await Promise.allSettled([shared.rulesFor(watched)]);
+  return readsBody;
+}
+
+/**
+ * Whether the owner of the key and the rules are known. A guest does not count, because a later
+ * handler may still authenticate the request.
  * @param {Shared} shared
  * @param {Request} request
  */
 async function canClaim(shared, request) {
-  // A function in the option routes is called only once, and may need the user.
+  // A function in the option routes may need the user, and its first answer is kept.
   if (!shared.hasRuleFunction && (await rulesOf(shared, request)).exclude) return false;
-  if (!(await isKnown(shared, request, 'principal'))) return false;
-  return !shared.hasTenants || isKnown(shared, request, 'tenant');
+  if (!(await isKnown(shared, request, 'principal'))) {
+    seenAnonymous.add(request);
+    return false;
+  }
+  if (shared.hasTenants && !(await isKnown(shared, request, 'tenant'))) return false;
+  if (!(await rulesLackBody(shared, request))) return true;
+  shared.forgetRules(request); // an earlier route, as of app.all(), has asked without the body
+  waitsForBody.set(request, (waitsForBody.get(request) ?? 0) + 1);
+  return false;
+}
+
+/**
+ * Warns if a handler other than the parser has run while the claim waited for the body.
+ * @param {Exchange} exchange
+ * @param {Request} request
+ */
+function warnOfWait(exchange, request) {
+  const parsers = hasStream(request) ? 0 : 1;
+  if ((waitsForBody.get(request) ?? 0) > parsers) exchange.warn(WAITED_FOR_BODY);
 }
 
 /**
  * Builds the checkpoint.
  * @param {Shared} shared
- * @param {Middleware} protectRest claims the key, and protects everything after it
+ * @param {(args: Parameters<Middleware>, onBegin: (exchange: Exchange) => void) => unknown}
+ *   protectRest claims the key, and protects everything after it
  */
 function checkpointOf(shared, protectRest) {
+  let hasWarned = false;
+
+  /** @type {Middleware} */
+  function claim(request, response, next) {
+    /** @type {Exchange} */
+    let exchange;
+    const proceed = (/** @type {unknown} */ error) => {
+      if (!error) rememberClaim(shared, exchange, [request, response, next]);
+      next(error);
+    };
+    return protectRest([request, response, proceed], (begun) => {
+      exchange = begun;
+      if (!exchange.isKeyed) return;
+      warnOfWait(exchange, request);
+      // We cannot tell a user who was authenticated before the route from a constant.
+      if (hasWarned || seenAnonymous.has(request)) return;
+      hasWarned = true;
+      exchange.warn(KNOWN_AT_ONCE);
+    });
+  }
+
   /** @type {Middleware} */
   const tryClaim = (request, response, next) => {
     if (isProtected() || !isWrite(request) || !carriesKey(shared.options, request)) return next();
     const whileReadable = keepReadable(request);
-    const claim = () =>
-      protectRest(request, response, (error) => {
-        if (!error) rememberClaim(request);
-        next(error);
-      });
     return canClaim(shared, request)
-      .then((isReady) => whileReadable(isReady ? claim : next))
+      .then((isReady) => whileReadable(() => (isReady ? claim(request, response, next) : next())))
       .catch(next);
   };
   return unlessClaimed(tryClaim, (request, response, next) => next());
@@ -109,15 +243,17 @@ function checkpointOf(shared, protectRest) {
  * Warns that a key was claimed at the last of several handlers, unless the application has chosen
  * that, or the user has only just become known.
  * @param {Shared} shared
- * @param {import('../exchange.js').Exchange} exchange
- * @param {boolean | undefined} claimEarly
+ * @param {Exchange} exchange
+ * @param {{ request: Request, claimEarly: boolean | undefined }} facts
  */
-function warnOfLateClaim({ hasTenants }, exchange, claimEarly) {
+function warnOfLateClaim({ hasTenants }, exchange, { request, claimEarly }) {
   const { identity } = exchange;
   if (!identity || claimEarly === false) return;
+  const ids = hasTenants ? [identity.user, identity.tenant] : [identity.user];
   if (claimEarly === undefined) exchange.warn(UNCHOSEN);
-  else if (identity.guest || (hasTenants && identity.tenant === undefined))
+  else if (identity.guest || ids.some((id) => MISSING_VALUE.test(`${id}`)))
     exchange.warn(UNKNOWN_SENDER);
+  else warnOfWait(exchange, request);
 }
 
 module.exports = { checkpointOf, unlessClaimed, warnOfLateClaim };

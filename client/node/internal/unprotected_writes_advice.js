@@ -24,8 +24,9 @@ const ASK_IN_PRINCIPAL = 'principal: async (request) => (await authenticate(requ
 const EXPRESS = {
   lateUser: lateUser(
     'Put this package behind your authentication: app.use(authenticate, protection). If each ' +
-      'route authenticates for itself, call ' +
-      'protection.idempotentRoutes(app, { claimEarly: true }) after your last route instead. If ' +
+      "route authenticates for itself, add protection.middleware right after each route's " +
+      'authentication instead. If you cannot edit the routes, see ' +
+      'idempotentRoutes(app, { claimEarly: true }) and its conditions in the README. If ' +
       'the handler authenticates, let principal() call the same function: ' +
       ASK_IN_PRINCIPAL,
   ),

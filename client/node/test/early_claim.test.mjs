@@ -5,11 +5,13 @@ import { test } from 'node:test';
 import express from 'express';
 import express4 from 'express-4';
 import multer from 'multer';
+import pg from 'pg';
+import { protect } from 'pg-idempotency';
 import { listen } from './entries.mjs';
 import { logged, newPath, pool, post, postTwice, protection } from './log_support.mjs';
 import { example } from './manual.mjs';
 import { signal } from './own_commits.mjs';
-import { effects, insert, newKey, principal } from './support.mjs';
+import { effects, insert, newKey, principal, sqlRow } from './support.mjs';
 
 const REPLAYED = ['201', '201 replay'];
 const asInReadme = new Function('protection', 'app', `return ${example('node-claim-early')}`);
@@ -23,6 +25,14 @@ const signIn = setting({ user: principal });
 const write = (req, res, next) => insert(pool, req.path).then(() => next(), next);
 const respond = (req, res) => res.status(201).end();
 const create = (req, res) => write(req, res, () => respond(req, res));
+const onBehalf = (member) => (req, res, next) =>
+  setting({ [member]: req.get('For') })(req, res, next);
+const forCustomer = (name, key) => ({ key, headers: { For: name } });
+const json = (value) => ({
+  headers: { 'Content-Type': 'application/json' },
+  body: JSON.stringify(value),
+});
+const secretIfAsked = (req) => ({ oneTimeSecret: Boolean(req.body?.token) });
 
 async function serveRoute(handlers, { framework = express, wrap = asInReadme, ...options } = {}) {
   const path = newPath();
@@ -79,7 +89,225 @@ for (const [framework, atomic] of [express, express4].flatMap((one) => [
     const expected = atomic ? [['500', '500'], 0] : [['500', '409'], 1];
     assert.deepEqual([await sendTwice(), await rows()], expected);
   });
+
+  for (const member of ['user', 'shop']) {
+    test(`a request fails before the next handler if its ${member} changes ${mode}`, async () => {
+      const events = [];
+      const handlers = [setting({ user: principal, shop: 'main' }), onBehalf(member), create];
+      const { send, rows } = await serveRoute(handlers, {
+        ...options,
+        tenant: ({ shop }) => shop,
+        onEvent: (event) => events.push(event),
+      });
+      const key = newKey();
+      for (const name of ['ann', 'jo.null@example.com'])
+        assert.equal(await send(forCustomer(name, key)), '500');
+      assert.equal(await rows(), 0);
+      const { error } = events.find(({ event }) => event === 'failed');
+      assert.match(error.message, /POST \/\S+ changed its user or tenant.*protection\.middleware/);
+    });
+  }
+
+  test(`the error handler's response to a changed user is not stored ${mode}`, async () => {
+    for (const status of [200, 400]) {
+      const onError = (error, req, res, next) => res.status(status).json({ for: req.user });
+      const handlers = [signIn, onBehalf('user'), write, respond, onError];
+      const { sendTwice, rows } = await serveRoute(handlers, {
+        ...options,
+        principal: async ({ user }) => user,
+      });
+      const statuses = await sendTwice(forCustomer('ann', newKey()));
+      assert.deepEqual([statuses, await rows()], [[`${status}`, `${status}`], 0]);
+    }
+  });
+
+  test(`a user who signs out, or is loaded again, has not changed ${mode}`, async () => {
+    for (const user of [undefined, null, principal.toUpperCase(), { toString: () => principal }]) {
+      const { sendTwice, rows } = await serveRoute([signIn, setting({ user }), write, respond], {
+        ...options,
+        principal: (req) => `${req.user}`,
+      });
+      assert.deepEqual([await sendTwice(), await rows()], [REPLAYED, 1]);
+    }
+  });
+
+  test(`the user can change after the response ${mode}`, async () => {
+    const audited = signal();
+    const switchUser = (req, res, next) => {
+      respond(req, res);
+      setting({ user: 'ann' })(req, res, next);
+    };
+    const { sendTwice } = await serveRoute([signIn, switchUser, () => audited.resolve()], options);
+    assert.deepEqual(await sendTwice(), REPLAYED);
+    await audited;
+  });
+
+  test(`a rule that reads the body waits for the route's parser ${mode}`, async () => {
+    const token = newKey();
+    const sendToken = (req, res) => write(req, res, () => res.status(201).json({ token }));
+    const { send, log } = await serveRoute([signIn, express.json(), sendToken], {
+      ...options,
+      routes: secretIfAsked,
+    });
+    assert.equal(await send(json({ token: true })), '201');
+    const stored = await sqlRow('SELECT FROM idempotency_keys k WHERE k::text ~ $1', token);
+    assert.deepEqual([stored, await log()], [undefined, []]);
+  });
+
+  test(`a route can parse an upload after app.all() has authenticated ${mode}`, async () => {
+    const [path, sizes] = [newPath(), []];
+    const app = framework().all(path, signIn, setting({}));
+    app.post(path, multer().single('file'), (req, res) => {
+      sizes.push(req.file.size);
+      create(req, res);
+    });
+    const request = await listen(asInReadme(protection({ atomic }), app));
+    const upload = (content, key) => {
+      const body = new FormData();
+      body.set('file', new Blob([content]), 'a.txt');
+      return { key, body };
+    };
+    const key = newKey();
+    assert.deepEqual(await postTwice(request, path, upload('hello', key)), REPLAYED);
+    assert.deepEqual([await post(request, path, upload('other', key)), sizes], ['422', [5]]);
+  });
 }
+
+test('a body in a temporary file reaches its route after app.all()', async () => {
+  const [path, body, sizes] = [newPath(), Buffer.alloc(65 * 1024 * 1024), []];
+  const app = express().all(path, signIn, setting({}));
+  app.post(path, express.raw({ type: () => true, limit: Infinity }), (req, res) => {
+    sizes.push(req.body.length);
+    create(req, res);
+  });
+  const request = await listen(asInReadme(protection(), app));
+  assert.deepEqual([await postTwice(request, path, { body }), sizes], [REPLAYED, [body.length]]);
+});
+
+test('a handler that has read the body after app.all() does not run again', async () => {
+  const [path, bodies] = [newPath(), []];
+  const app = express().all(path, signIn, setting({}));
+  app.post(path, async (req) => {
+    bodies.push((await req.toArray()).join(''));
+    await pool.query("DO $$ BEGIN RAISE SQLSTATE '40001'; END $$");
+  });
+  const request = await listen(asInReadme(protection({ atomic: true }), app));
+  assert.deepEqual([await post(request, path, { body: 'text' }), bodies], ['503', ['text']]);
+});
+
+test('a rule that ignores the body does not delay the claim', async () => {
+  const routes = async (req) => ({ exclude: req.path === '/hooks' || Boolean(req.get('Skip')) });
+  const handlers = [signIn, write, express.json(), respond];
+  const { sendTwice, rows, log } = await serveRoute(handlers, { routes });
+  assert.deepEqual(await sendTwice(json({})), REPLAYED);
+  assert.deepEqual([await rows(), await log()], [1, []]);
+});
+
+test('a rule is asked once, and principal() never, without a key', async () => {
+  const calls = [];
+  const { send } = await serveRoute([signIn, express.json(), write, respond], {
+    routes: ({ body }) => void calls.push(body),
+    principal: () => calls.push('principal'),
+  });
+  assert.deepEqual([await send({ ...json({ a: 1 }), key: null }), calls], ['201', [{ a: 1 }]]);
+});
+
+test('a rule that reads the body is asked again after app.all()', async () => {
+  const [path, token] = [newPath(), newKey()];
+  const app = express().all(path, signIn, setting({}));
+  app.post(path, express.json(), (req, res) => write(req, res, () => res.json({ token })));
+  const request = await listen(asInReadme(protection({ routes: secretIfAsked }), app));
+  assert.deepEqual(await postTwice(request, path, json({ token: true })), ['200', '409 replay']);
+  assert.equal(await sqlRow('SELECT FROM idempotency_keys k WHERE k::text ~ $1', token), undefined);
+});
+
+test('the claim follows the parser if a rule throws without the body', async () => {
+  const routes = ({ body }) => ({ oneTimeSecret: body.token });
+  const { sendTwice, rows } = await serveRoute([signIn, express.json(), write, respond], {
+    routes,
+  });
+  assert.deepEqual([await sendTwice(json({ token: false })), await rows()], [REPLAYED, 1]);
+});
+
+test('the log names a route whose other handlers run while a rule waits for the body', async () => {
+  for (const handlers of [[write], [write, express.json()], [write, express.json(), write]]) {
+    const { send, log } = await serveRoute([signIn, handlers, create], { routes: secretIfAsked });
+    assert.equal(await send(json({})), '201');
+    assert.match((await log()).join(), /routes reads the body/);
+  }
+});
+
+test('next() still runs the following handler at once', async () => {
+  const order = [];
+  const first = (req, res, next) => {
+    next();
+    order.push('returned');
+  };
+  const { send } = await serveRoute([signIn, first, (req, res) => res.json(order.push('last'))]);
+  assert.deepEqual([await send(), order], ['200', ['last', 'returned']]);
+});
+
+test('a parser gets the whole body after a listener, although principal() takes time', async () => {
+  const lookUp = ({ user }) => sqlRow('SELECT 1').then(() => user);
+  const tap = (req, res, next) => {
+    req.on('data', () => {});
+    next();
+  };
+  const echo = (req, res) => res.sendStatus(req.body.status);
+  const { send } = await serveRoute([signIn, tap, express.json(), echo], { principal: lookUp });
+  assert.equal(await send(json({ status: 202 })), '202');
+});
+
+test('principal() can read through a pool of one connection after the claim', async (t) => {
+  const [path, small] = [newPath(), new pg.Pool({ max: 1 })];
+  t.after(() => small.end());
+  const lookUp = async ({ user }) => (await small.query('SELECT $1 AS id', [user])).rows[0].id;
+  const made = protect(small, { principal: lookUp, atomic: true, onEvent() {} });
+  const lose = (req, res, next) => outsideOfRequest(next);
+  const request = await listen(asInReadme(made, express().post(path, signIn, lose, respond)));
+  assert.deepEqual(await postTwice(request, path), REPLAYED);
+});
+
+test('a write of principal() does not keep a failed request from running again', async () => {
+  const audit = ({ user }) => insert(pool, 'audit').then(() => user);
+  const unavailable = (req, res) => res.sendStatus(503);
+  const { sendTwice } = await serveRoute([signIn, setting({}), unavailable], { principal: audit });
+  assert.deepEqual(await sendTwice(), ['503', '503']);
+});
+
+for (const [name, options] of Object.entries({
+  'was authenticated before the route': {},
+  'is a constant': { principal: () => principal },
+})) {
+  test(`the claim stays early, with one warning, if the user ${name}`, async () => {
+    const prefix = newPath();
+    const paths = [`${prefix}/orders`, `${prefix}/payments`];
+    const app = express().use(signIn);
+    for (const path of paths) app.post(path, write, respond);
+    const request = await listen(asInReadme(protection(options), app));
+    for (const path of paths)
+      assert.deepEqual([await postTwice(request, path), await effects(path)], [REPLAYED, 1]);
+    const [warning, ...others] = await logged(prefix);
+    assert.match(warning, /a replay skips.*protection\.middleware/);
+    assert.deepEqual(others, []);
+  });
+}
+
+test("the README's middleware protects a route that changes its user", async () => {
+  const [app, made] = [express(), protection()];
+  const names = {
+    app,
+    protection: made,
+    authenticate: [signIn, onBehalf('user')],
+    validate: write,
+  };
+  const code = example('node-route-middleware');
+  new Function(...Object.keys(names), 'createOrder', code)(...Object.values(names), respond);
+  const request = await listen(app);
+  const key = newKey();
+  for (const name of ['ann', 'bob'])
+    assert.deepEqual(await postTwice(request, '/orders', forCustomer(name, key)), REPLAYED);
+});
 
 const OPTIONS_BEFORE_SIGN_IN = {
   'principal() throws': { principal: ({ user }) => user.toString() },
@@ -126,7 +354,11 @@ test('a nested route with handlers for all methods can be protected twice', asyn
 });
 
 test('the log names a route whose claim came late for lack of a user or a tenant', async () => {
-  for (const options of [{ principal() {}, guest: () => 'basket' }, { tenant() {} }]) {
+  for (const options of [
+    { principal() {}, guest: () => 'basket' },
+    { tenant() {} },
+    { principal: ({ user }) => user && 'jo.null@example.com' },
+  ]) {
     const { sendTwice, log } = await serveRoute([signIn, write, create], options);
     assert.deepEqual(await sendTwice(), REPLAYED);
     assert.match((await log()).join(), /only in its last handler.*a guest/);
@@ -140,7 +372,7 @@ test('without the option, the log names a route with earlier handlers once', asy
   assert.deepEqual(await log(), []);
   await sendTwice();
   assert.equal((await log()).length, 1);
-  assert.match((await log())[0], /only in its last handler.*claimEarly: true/);
+  assert.match((await log())[0], /only in its last handler.*middleware.*claimEarly: true/);
 });
 
 test('claimEarly: false runs the earlier handlers for a replay, without a warning', async () => {
