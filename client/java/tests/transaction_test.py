@@ -1,16 +1,32 @@
-"""@IdempotentTransaction with JPA, and the properties of routes. Traps.java has the handlers."""
+"""@IdempotentTransaction with JPA, and the properties of routes.
+
+Traps.java and Surroundings.java have the handlers.
+"""
 import hashlib
 import json
 import re
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from client import Response
 from java_services import BUILD, JAVA, ROOT, Service, serving
 from proxy import LOSE_REPLY
-from script import KILL_AT_COMMIT, ORDER, at_commit, failure, insert, notice, script, write
+from script import (
+    KILL_AT_COMMIT,
+    KILL_SESSION,
+    ORDER,
+    WAIT_AT_GATE,
+    at_commit,
+    failure,
+    in_attempts,
+    insert,
+    notice,
+    script,
+    write,
+)
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 
 CLASSES = f"{BUILD}/boot:{BUILD}/boot/*"
@@ -35,6 +51,10 @@ def trial(service: Service) -> Iterator[Trial]:
 
 def post(t: Trial, trap: str, statement: str = "SELECT", key: str | None = None) -> Response:
     return t.post("", f"/trap/{trap}", headers=[("Statement", statement)], key=key)
+
+
+def surrounded(t: Trial, how: str, statement: str = "SELECT", key: str | None = None) -> Response:
+    return t.post("", f"/around/{how}", headers=[("Statement", statement)], key=key)
 
 
 def take_items(t: Trial) -> list[str]:
@@ -85,10 +105,89 @@ def test_key_changes_nothing(t: Trial, trap: str, status: int, items: list[str])
     assert (retry.status, retry.is_replay, take_items(t)) == (status, status < 500, [])
 
 
-@pytest.mark.parametrize("trap", ["dry_run", "callable", "long", "outer", "retried"])
+@pytest.mark.parametrize("trap", ["dry_run", "callable", "long", "outer"])
 def test_success_that_cannot_commit_gets_500(t: Trial, trap: str) -> None:
     expect_fresh(post(t, trap), 500)
     assert (take_items(t), t.stored("state")) == ([], None)
+
+
+@pytest.mark.parametrize(
+    ("how", "status", "items"),
+    [
+        ("fallback", 202, ["queued"]),
+        ("jpa_fallback", 202, ["queued"]),
+        ("queueing_handler", 202, ["queued"]),
+        ("reading_handler", 409, []),
+    ],
+)
+def test_transaction_works_after_an_exception(
+    t: Trial, how: str, status: int, items: list[str]
+) -> None:
+    for key in "", t.key:
+        first = surrounded(t, how, failure("23505"), key)
+        expect_fresh(first, status)
+        assert take_items(t) == items
+    expect_replay(surrounded(t, how), first)
+
+
+def test_advice_can_retry_the_handler(t: Trial) -> None:
+    first = surrounded(t, "retry", in_attempts(1, failure("40001")))
+    expect_fresh(first, 200)
+    expect_replay(surrounded(t, "retry"), first)
+    assert take_items(t) == ["order"]
+
+
+def test_exception_handler_can_retry_the_handler(t: Trial) -> None:
+    first = post(t, "retried")
+    expect_fresh(first, 200)
+    expect_replay(post(t, "retried"), first)
+    assert take_items(t) == ["order"]
+
+
+def test_success_undone_by_a_second_call_is_not_sent(t: Trial) -> None:
+    expect_problem(surrounded(t, "twice"), 500, "internal_error")
+    assert take_items(t) == []
+
+
+def test_exception_reported_as_200_is_not_stored(t: Trial) -> None:
+    assert surrounded(t, "as_200", failure("23505")).json() == {"error": 0}
+    expect_fresh(surrounded(t, "as_200"), 200)
+    assert take_items(t) == ["order"]
+
+
+@pytest.mark.parametrize("how", ["retry", "fallback", "jpa_fallback"])
+def test_nothing_is_written_after_a_lost_connection(t: Trial, how: str) -> None:
+    response = surrounded(t, how, in_attempts(1, KILL_SESSION))
+    expect_problem(response, 503, "service_unavailable")
+    assert (take_items(t), t.attempts()) == ([], 1)
+
+
+@pytest.mark.parametrize("how", ["retry", "fallback"])
+def test_nothing_is_written_after_another_process_has_taken_the_key(t: Trial, how: str) -> None:
+    statement = f"{WAIT_AT_GATE}; {in_attempts(1, failure('23505'))}"
+    with ThreadPoolExecutor() as threads:
+        with t.closed_gate():
+            call = t.start("", f"/around/{how}", headers=[("Statement", statement)])
+            t.wait_at_gate()
+            t.rival.execute("BEGIN")
+            claim = threads.submit(t.open_in_another_process, f"around/{how}")
+            t.wait_until(t.waiting_for_keys, "the other process")
+        claim.result()
+    expect_problem(call.response(), 409, "request_in_progress")
+    t.rival.execute("ROLLBACK")
+    assert (take_items(t), t.attempts()) == ([], 1)
+
+
+def test_statement_on_a_closed_connection_gets_503(t: Trial) -> None:
+    expect_problem(post(t, "closed"), 503, "service_unavailable")
+
+
+@pytest.mark.parametrize(("how", "status"), [("changed", 409), ("flushed", 409), ("forced", 503)])
+def test_failed_optimistic_lock_lets_the_retry_run(t: Trial, how: str, status: int) -> None:
+    t.execute("INSERT INTO items VALUES (gen_random_uuid(), 'order', 0)")
+    expect_fresh(t.post("", f"/contended/{how}"), status)
+    expect_fresh(t.post("", f"/contended/{how}"), 200)
+    assert count_in_log(t, "did not reply to COMMIT") == 0
 
 
 def test_response_has_the_new_version(t: Trial) -> None:
@@ -137,11 +236,15 @@ def test_lost_commit_lets_the_retry_run(t: Trial) -> None:
     assert take_items(t) == ["order"]
 
 
+def output_of(program: str, folder: Path) -> str:
+    source = ROOT / f"client/java/tests/{program}.java"
+    subprocess.run(["javac", "-proc:none", "-d", folder, "-cp", CLASSES, source], check=True)
+    command = [*JAVA, "-cp", f"{folder}:{CLASSES}", f"pgidempotency.spring.{program}"]
+    return subprocess.check_output(command, text=True)
+
+
 def test_wrong_handlers_stop_the_start(tmp_path: Path) -> None:
-    source = ROOT / "client/java/tests/WrongHandlers.java"
-    subprocess.run(["javac", "-proc:none", "-d", tmp_path, "-cp", CLASSES, source], check=True)
-    command = [*JAVA, "-cp", f"{tmp_path}:{CLASSES}", "pgidempotency.spring.WrongHandlers"]
-    output = subprocess.check_output(command, text=True)
+    output = output_of("WrongHandlers", tmp_path)
     assert dict(re.findall(r"(\w+)\.post\(\) cannot .* because it (.*)\.", output)) == {
         "Future": "is asynchronous",
         "Stream": "is asynchronous",

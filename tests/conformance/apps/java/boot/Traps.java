@@ -96,6 +96,17 @@ class Traps {
   }
 
   @Bean
+  static FilterRegistrationBean<Filter> committingFilter(PlatformTransactionManager manager) {
+    Filter filter =
+        (request, response, chain) -> {
+          var transaction = manager.getTransaction(null);
+          chain.doFilter(request, response);
+          manager.commit(transaction);
+        };
+    return registration(filter, 9, "/outer/*");
+  }
+
+  @Bean
   static FilterRegistrationBean<Filter> laterFilter() {
     Filter filter = (request, response, chain) -> response.getWriter().print(UUID.randomUUID());
     return registration(filter, 11, "/later");
@@ -150,6 +161,10 @@ class Traps {
       case "caught_exception" -> ignoreFailure(items::fail);
       case "caught_sql" -> catchSqlError();
       case "caught_in_listener" -> events.publishEvent(new BeforeCommit(this::catchSqlError));
+      case "closed" -> {
+        ignoreFailure(() -> jdbc.execute("SELECT pg_terminate_backend(pg_backend_pid())"));
+        jdbc.execute("SELECT");
+      }
       case "dry_run" -> TransactionAspectSupport.currentTransactionStatus().setRollbackOnly();
       case "apart" -> items.addApart();
       case "isolation" -> items.isolation();

@@ -9,6 +9,7 @@ import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import jakarta.servlet.http.HttpServletResponseWrapper;
 import java.io.IOException;
+import java.util.Optional;
 import java.util.function.Supplier;
 import pgidempotency.Event.Kind;
 import pgidempotency.internal.Transaction;
@@ -66,7 +67,7 @@ final class AtomicExchange {
     }
     DerivedKey.attach(request, opened.claim());
     events.report(Kind.STARTED, 0, "");
-    run(attempt.transaction(), chain);
+    run(attempt, chain);
 
     Reply closed = end(attempt);
     if (!closed.says("commit") && closed.status() != 0) {
@@ -80,7 +81,7 @@ final class AtomicExchange {
     return closed;
   }
 
-  private void run(Transaction transaction, FilterChain chain)
+  private void run(AtomicAttempt attempt, FilterChain chain)
       throws Failure, IOException, ServletException {
     try {
       chain.doFilter(new SynchronousRequest(request), new HeldRedirect(response));
@@ -89,13 +90,16 @@ final class AtomicExchange {
       if (failure.isTemporary()) {
         throw failure;
       }
+      if (attempt.lostKey().isPresent()) {
+        return;
+      }
       if (Failure.causesOf(exception).stream().noneMatch(Form.Malformed.class::isInstance)) {
         events.report(Kind.NOT_STORED, 500, "");
         throw exception; // an earlier filter or the container makes the response
       }
       response.sendError(400); // as the container does for a form that it cannot parse
     } finally {
-      if (transaction.wasSuspended()) {
+      if (attempt.transaction().wasSuspended()) {
         events.leftTransaction();
       }
     }
@@ -110,11 +114,15 @@ final class AtomicExchange {
     if (outcome.status() >= 500 || outcome.isTemporary()) {
       return Reply.UNCHANGED;
     }
+    Optional<Reply> lostKey = attempt.lostKey();
+    if (lostKey.isPresent()) {
+      return lostKey.get();
+    }
     if (outcome.status() >= 400) {
       return attempt.hasFailedTemporarily() ? Reply.UNCHANGED : attempt.storeError(outcome);
     }
     if (attempt.transaction().exception() != null) {
-      return Reply.UNCHANGED; // the application reports the exception with a page or a redirect
+      return Reply.UNCHANGED; // advice inside the transaction has turned it into a response
     }
     return attempt.commit(outcome);
   }

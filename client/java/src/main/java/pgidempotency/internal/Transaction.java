@@ -17,6 +17,26 @@ public interface Transaction extends AutoCloseable {
   /** {@return the handler's exception, even if the framework has made a response of it, or null} */
   Throwable exception();
 
+  /** {@return whether that exception is a conflict, such as a failed optimistic lock} */
+  boolean hasConflict();
+
+  /** {@return whether the handler has returned a success in this transaction} */
+  boolean hasReturned();
+
+  /** {@return whether the connection has been closed} */
+  boolean isDisconnected();
+
+  /**
+   * Sets what the framework calls when an exception has left the handler, before any retry,
+   * fallback or exception handler runs.
+   *
+   * @param restart ends this transaction
+   */
+  void onException(Runnable restart);
+
+  /** Keeps this thread from writing until {@link #close}. The transaction must have ended. */
+  void blockWrites();
+
   /** {@return whether the handler has suspended the transaction to work outside of it} */
   boolean wasSuspended();
 

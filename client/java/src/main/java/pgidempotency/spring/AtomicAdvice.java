@@ -24,6 +24,22 @@ final class AtomicAdvice {
     this.pools = pools;
   }
 
+  /** Runs just outside of Spring's interceptor, where the transaction ends if there is no key. */
+  Object runTransaction(MethodInvocation call) throws Throwable {
+    SpringTransaction keyed = isInHandler.get() ? null : SpringTransaction.current();
+    if (keyed == null) {
+      return call.proceed();
+    }
+    try {
+      Object result = call.proceed();
+      keyed.noteReturn();
+      return result;
+    } catch (Throwable exception) {
+      keyed.restartAfter(exception);
+      throw exception;
+    }
+  }
+
   Object runHandler(MethodInvocation call) throws Throwable {
     if (isInHandler.get()) { // one handler calls another
       return call.proceed();
@@ -39,9 +55,6 @@ final class AtomicAdvice {
         TransactionSynchronizationManager.registerSynchronization(new AbortCheck(jdbc()));
       } else {
         keyed.noteException(null); // after a retry by an aspect, the response is a real success
-        // Without a key, Spring commits here. So the response has to show an entity's new version,
-        // and a violated constraint has to reach the application's exception handler.
-        status.flush();
       }
       return result;
     } catch (Throwable exception) {

@@ -7,6 +7,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.function.BiPredicate;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.springframework.aop.framework.Advised;
@@ -26,6 +27,7 @@ import org.springframework.scheduling.annotation.Async;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
 import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionAttributeSource;
+import org.springframework.transaction.interceptor.TransactionInterceptor;
 import org.springframework.util.ReflectionUtils;
 import org.springframework.util.StringUtils;
 import org.springframework.web.bind.annotation.RequestMapping;
@@ -71,9 +73,11 @@ final class AtomicMethods implements BeanPostProcessor {
       Class<?> type = AopUtils.getTargetClass(bean);
       ReflectionUtils.doWithMethods(
           type, method -> check(method, type), method -> isAnnotated(method, type));
-      advise(proxy, AtomicMethods::isAnnotated, advice::runHandler);
+      advise(proxy, placeOfTransaction(proxy), AtomicMethods::isAnnotated, advice::runTransaction);
+      advise(proxy, proxy.getAdvisorCount(), AtomicMethods::isAnnotated, advice::runHandler);
       advise(
           proxy,
+          proxy.getAdvisorCount(),
           this::hasIsolation,
           call ->
               advice.runService(call, definitionOf(call.getMethod(), type).getIsolationLevel()));
@@ -81,8 +85,18 @@ final class AtomicMethods implements BeanPostProcessor {
     return bean;
   }
 
+  private static int placeOfTransaction(Advised proxy) {
+    return (int)
+        Stream.of(proxy.getAdvisors())
+            .takeWhile(advisor -> !(advisor.getAdvice() instanceof TransactionInterceptor))
+            .count();
+  }
+
   private static void advise(
-      Advised proxy, BiPredicate<Method, Class<?>> methods, MethodInterceptor interceptor) {
+      Advised proxy,
+      int place,
+      BiPredicate<Method, Class<?>> methods,
+      MethodInterceptor interceptor) {
     @SuppressWarnings("serial")
     var advisor =
         new StaticMethodMatcherPointcutAdvisor(interceptor) {
@@ -92,7 +106,7 @@ final class AtomicMethods implements BeanPostProcessor {
           }
         };
     if (AopUtils.canApply(advisor.getPointcut(), AopUtils.getTargetClass(proxy))) {
-      proxy.addAdvisor(advisor);
+      proxy.addAdvisor(place, advisor);
     }
   }
 

@@ -3,8 +3,12 @@ package pgidempotency.spring;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.HashSet;
 import java.util.concurrent.Callable;
 import javax.sql.DataSource;
+import org.springframework.dao.ConcurrencyFailureException;
+import org.springframework.jdbc.CannotGetJdbcConnectionException;
+import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
@@ -19,8 +23,12 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
+  private final DataSource pool;
   private Connection connection;
+  private Runnable restart;
   private Throwable exception;
+  private boolean hasReturned;
+  private boolean blocksWrites;
   private boolean wasSuspended;
   private boolean hasOwnTimeout;
   private boolean isCommitting;
@@ -35,6 +43,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
               + " transaction. Remove that transaction for this route.");
     }
     this.manager = manager;
+    this.pool = pool;
     status = manager.getTransaction(definition);
     try {
       if (!TransactionSynchronizationManager.hasResource(pool)) {
@@ -51,6 +60,9 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   /** Returns null if the filter has not begun this thread's transaction. */
   static SpringTransaction current() {
+    if (!TransactionSynchronizationManager.isSynchronizationActive()) {
+      return null;
+    }
     for (var callback : TransactionSynchronizationManager.getSynchronizations()) {
       if (callback instanceof SpringTransaction transaction) {
         return transaction;
@@ -61,6 +73,64 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   void noteException(Throwable thrown) {
     exception = thrown;
+  }
+
+  /**
+   * Without a key, Spring commits at this point. So the response has to show an entity's new
+   * version, and a violated constraint has to reach the application's exception handler.
+   */
+  void noteReturn() {
+    if (!status.isRollbackOnly()) {
+      status.flush();
+      hasReturned = true;
+    }
+  }
+
+  void restartAfter(Throwable thrown) {
+    exception = thrown;
+    restart.run();
+  }
+
+  @Override
+  public void onException(Runnable restart) {
+    this.restart = restart;
+  }
+
+  @Override
+  public boolean hasReturned() {
+    return hasReturned;
+  }
+
+  @Override
+  public boolean hasConflict() {
+    return isConflict(exception);
+  }
+
+  /** Spring does not translate the exception of an EntityManager that a controller uses. */
+  private static boolean isConflict(Throwable error) {
+    var seen = new HashSet<Throwable>();
+    for (Throwable cause = error; cause != null && seen.add(cause); cause = cause.getCause()) {
+      if (cause instanceof ConcurrencyFailureException
+          || cause.getClass().getName().equals("jakarta.persistence.OptimisticLockException")) {
+        return true;
+      }
+    }
+    return false;
+  }
+
+  @Override
+  public boolean isDisconnected() {
+    try {
+      return connection.isClosed();
+    } catch (SQLException broken) {
+      return true;
+    }
+  }
+
+  @Override
+  public void blockWrites() {
+    TransactionSynchronizationManager.bindResource(pool, new NoConnection());
+    blocksWrites = true;
   }
 
   @Override
@@ -97,6 +167,9 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
     } catch (Veto veto) {
       // Spring has rolled back, as the last step has asked.
     } catch (RuntimeException error) {
+      if (!hasCommitted && isConflict(error)) { // Hibernate checks some versions only now
+        throw new IllegalStateException(new SQLException(error.getMessage(), "40001", error));
+      }
       if (!hasCommitted) {
         // On a lost connection, Spring throws the error of its rollback, which has no SQLSTATE.
         throw isLost
@@ -110,6 +183,9 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   @Override
   public void close() {
+    if (blocksWrites) {
+      TransactionSynchronizationManager.unbindResourceIfPossible(pool);
+    }
     try {
       if (!status.isCompleted()) {
         manager.rollback(status);
@@ -184,6 +260,22 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
       if (!mayCommit) {
         throw new Veto();
       }
+    }
+  }
+
+  /** While this is bound to the thread, JdbcTemplate fails, and no transaction can begin. */
+  private static final class NoConnection extends ConnectionHolder {
+    NoConnection() {
+      super(
+          () -> {
+            throw new CannotGetJdbcConnectionException("The request has lost its idempotency key.");
+          });
+    }
+
+    /** Otherwise a transaction manager would replace this with a connection from the pool. */
+    @Override
+    public boolean isSynchronizedWithTransaction() {
+      return false;
     }
   }
 
