@@ -106,7 +106,7 @@ final class AtomicAdvice {
   private record AbortCheck(JdbcTemplate jdbc) implements TransactionSynchronization {
     @Override
     public void beforeCommit(boolean isReadOnly) {
-      jdbc.execute("SELECT 1");
+      jdbc.execute("VALUES (1)"); // tests may run on HSQLDB, whose SELECT needs a FROM
     }
   }
 }
