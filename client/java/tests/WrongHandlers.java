@@ -62,6 +62,28 @@ final class WrongHandlers {
     void post() {}
   }
 
+  @Transactional(isolation = Isolation.SERIALIZABLE)
+  static class StrictClass {
+    @PostMapping
+    @IdempotentTransaction
+    void post() {}
+  }
+
+  @Transactional(isolation = Isolation.SERIALIZABLE)
+  static class AcceptedOverride {
+    @PostMapping
+    @IdempotentTransaction
+    @Transactional
+    void post() {}
+  }
+
+  @Transactional(isolation = Isolation.READ_COMMITTED, readOnly = true)
+  static class AcceptedLevel {
+    @PostMapping
+    @IdempotentTransaction
+    void post() {}
+  }
+
   static class OtherManager {
     @PostMapping
     @IdempotentTransaction

@@ -10,6 +10,7 @@ import java.util.function.BiPredicate;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
+import org.springframework.aop.Advisor;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.AopInfrastructureBean;
 import org.springframework.aop.support.AopUtils;
@@ -25,6 +26,7 @@ import org.springframework.http.HttpEntity;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionAttributeSource;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
@@ -71,9 +73,15 @@ final class AtomicMethods implements BeanPostProcessor {
         && !proxy.isFrozen()
         && !(bean instanceof AopInfrastructureBean)) {
       Class<?> type = AopUtils.getTargetClass(bean);
+      List<Advisor> outer = outsideOfTransaction(proxy);
       ReflectionUtils.doWithMethods(
-          type, method -> check(method, type), method -> isAnnotated(method, type));
-      advise(proxy, placeOfTransaction(proxy), AtomicMethods::isAnnotated, advice::runTransaction);
+          type,
+          method -> {
+            check(method, type);
+            OuterAdvice.warnAbout(outer, method, type);
+          },
+          method -> isAnnotated(method, type));
+      advise(proxy, outer.size(), AtomicMethods::isAnnotated, advice::runTransaction);
       advise(proxy, proxy.getAdvisorCount(), AtomicMethods::isAnnotated, advice::runHandler);
       advise(
           proxy,
@@ -85,11 +93,10 @@ final class AtomicMethods implements BeanPostProcessor {
     return bean;
   }
 
-  private static int placeOfTransaction(Advised proxy) {
-    return (int)
-        Stream.of(proxy.getAdvisors())
-            .takeWhile(advisor -> !(advisor.getAdvice() instanceof TransactionInterceptor))
-            .count();
+  private static List<Advisor> outsideOfTransaction(Advised proxy) {
+    return Stream.of(proxy.getAdvisors())
+        .takeWhile(advisor -> !(advisor.getAdvice() instanceof TransactionInterceptor))
+        .toList();
   }
 
   private static void advise(
@@ -137,6 +144,21 @@ final class AtomicMethods implements BeanPostProcessor {
         method,
         "has a propagation other than REQUIRED");
     refuseIf(StringUtils.hasText(definition.getQualifier()), method, "names a transaction manager");
+    refuseIf(
+        hidesStricterIsolation(method, definition),
+        method,
+        "would lose the isolation level of its class."
+            + " Repeat the class's @Transactional on the method");
+  }
+
+  /** Our annotation is a @Transactional on the method, so Spring ignores that of the class. */
+  private static boolean hidesStricterIsolation(Method method, TransactionAttribute definition) {
+    Transactional ofClass =
+        AnnotatedElementUtils.findMergedAnnotation(method.getDeclaringClass(), Transactional.class);
+    return ofClass != null
+        && ofClass.isolation().value() > TransactionAttribute.ISOLATION_READ_COMMITTED
+        && definition.getIsolationLevel() == TransactionAttribute.ISOLATION_DEFAULT
+        && !method.isAnnotationPresent(Transactional.class);
   }
 
   private static boolean isAsynchronous(Method method) {
