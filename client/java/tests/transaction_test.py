@@ -190,6 +190,52 @@ def test_failed_optimistic_lock_lets_the_retry_run(t: Trial, how: str, status: i
     assert count_in_log(t, "did not reply to COMMIT") == 0
 
 
+def test_change_after_the_handler_is_not_saved(t: Trial) -> None:
+    expect_fresh(surrounded(t, "mask", key=""), 200)
+    assert take_items(t) == ["order"]
+    expect_problem(surrounded(t, "mask"), 500, "internal_error")
+    assert take_items(t) == []
+    assert count_in_log(t, "An entity was changed after the handler had returned")
+
+
+@pytest.mark.parametrize(
+    ("how", "items", "warnings"),
+    [("inner_change", ["changed"], 0), ("audit", ["audit", "order"], 1)],
+)
+def test_advice_saves_what_it_saves_without_a_key(
+    t: Trial, how: str, items: list[str], warnings: int
+) -> None:
+    for key in "", t.key:
+        expect_fresh(surrounded(t, how, key=key), 200)
+        assert take_items(t) == items
+    assert count_in_log(t, "uses JPA after its handler has returned") == warnings
+
+
+def test_listener_can_read_an_upload_after_the_commit(t: Trial) -> None:
+    body = b'--b\r\nContent-Disposition: form-data; name="file"; filename="a"\r\n\r\nhi\r\n--b--'
+    response = t.post("", "/upload", body=body, content_type="multipart/form-data; boundary=b")
+    expect_fresh(response, 200)
+    assert take_items(t) == ["hi"]
+
+
+def test_only_advice_outside_the_transaction_is_logged(service: Service) -> None:
+    [warning] = re.findall(".*runs outside of the transaction.*", service.log.read_text())
+    assert "Surroundings.surrounded" in warning and "pg_advisory_xact_lock" in warning
+
+
+def test_success_is_replayed_after_an_outer_commit(t: Trial) -> None:
+    first = t.post("", "/outer/gift")
+    expect_fresh(first, 200)
+    expect_replay(t.post("", "/outer/gift"), first)
+    assert take_items(t) == ["gift", "order"]
+
+
+def test_success_is_not_replayed_after_an_outer_rollback(t: Trial) -> None:
+    t.post("", "/outer/order")
+    expect_problem(t.post("", "/outer/order"), 409, "outcome_unknown")
+    assert take_items(t) == []
+
+
 def test_response_has_the_new_version(t: Trial) -> None:
     assert post(t, "renamed").json() == {"version": 1}
 
@@ -243,6 +289,10 @@ def output_of(program: str, folder: Path) -> str:
     return subprocess.check_output(command, text=True)
 
 
+def test_handler_runs_on_an_embedded_database(tmp_path: Path) -> None:
+    output_of("EmbeddedDatabase", tmp_path)
+
+
 def test_wrong_handlers_stop_the_start(tmp_path: Path) -> None:
     output = output_of("WrongHandlers", tmp_path)
     assert dict(re.findall(r"(\w+)\.post\(\) cannot .* because it (.*)\.", output)) == {
@@ -253,6 +303,8 @@ def test_wrong_handlers_stop_the_start(tmp_path: Path) -> None:
         "ReadOnly": "is read-only",
         "Apart": "has a propagation other than REQUIRED",
         "OtherManager": "names a transaction manager",
+        "StrictClass": "would lose the isolation level of its class. Repeat the class's"
+        " @Transactional on the method",
     }
 
 

@@ -10,6 +10,9 @@ import java.nio.charset.StandardCharsets;
 import java.util.*;
 import java.util.concurrent.CompletableFuture;
 import org.aopalliance.intercept.*;
+import org.aspectj.lang.ProceedingJoinPoint;
+import org.aspectj.lang.annotation.Around;
+import org.aspectj.lang.annotation.Aspect;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.support.NameMatchMethodPointcutAdvisor;
@@ -20,6 +23,7 @@ import org.springframework.context.annotation.*;
 import org.springframework.dao.*;
 import org.springframework.http.*;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.stereotype.Component;
 import org.springframework.transaction.annotation.*;
 import org.springframework.transaction.event.TransactionalEventListener;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -41,28 +45,26 @@ class Surroundings {
   @Bean
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static Advisor outerAdvisor() {
-    return advisor(0, call -> ((Surroundings) call.getThis()).surround(call));
-  }
-
-  @Bean
-  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-  static Advisor innerAdvisor() {
-    return advisor(
-        Integer.MAX_VALUE,
-        call -> {
-          Object result = call.proceed();
-          if (call.getArguments()[0].equals("inner_change")) {
-            ((Item) result).name = "changed";
-          }
-          return result;
-        });
-  }
-
-  private static Advisor advisor(int order, MethodInterceptor advice) {
+    MethodInterceptor advice = call -> ((Surroundings) call.getThis()).surround(call);
     var advisor = new NameMatchMethodPointcutAdvisor(advice);
     advisor.setMappedName("surrounded");
-    advisor.setOrder(order);
+    advisor.setOrder(0);
     return advisor;
+  }
+
+  /** Without an order, an aspect runs inside the transaction. */
+  @Profile("jpa")
+  @Aspect
+  @Component
+  static class InnerAspect {
+    @Around("execution(* atomic.Surroundings.surrounded(..))")
+    Object change(ProceedingJoinPoint call) throws Throwable {
+      var item = (Item) call.proceed();
+      if (call.getArgs()[0].equals("inner_change")) {
+        item.name = "changed";
+      }
+      return item;
+    }
   }
 
   @PostMapping("/around/{how}")

@@ -84,7 +84,8 @@ final class AtomicExchange {
   private void run(AtomicAttempt attempt, FilterChain chain)
       throws Failure, IOException, ServletException {
     try {
-      chain.doFilter(new SynchronousRequest(request), new HeldRedirect(response));
+      chain.doFilter(
+          new SynchronousRequest(new LastingUploads(request)), new HeldRedirect(response));
     } catch (IOException | ServletException | RuntimeException exception) {
       Failure failure = Failure.behind(exception);
       if (failure.isTemporary()) {
@@ -123,6 +124,9 @@ final class AtomicExchange {
     }
     if (attempt.transaction().exception() != null) {
       return Reply.UNCHANGED; // advice inside the transaction has turned it into a response
+    }
+    if (attempt.transaction().hasUsedOrmLate()) {
+      events.usedOrmLate();
     }
     return attempt.commit(outcome);
   }

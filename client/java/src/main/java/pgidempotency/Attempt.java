@@ -149,6 +149,21 @@ final class Attempt {
     }
   }
 
+  /** Returns the reply that a close would get, so that a response and its replays are equal. */
+  Reply previewClose(Outcome outcome) {
+    try {
+      return store.closeAndRollBack(claim, with(outcome.members(), "marked"), outcome.body());
+    } catch (Failure failure) { // the real close reports a failure that lasts
+      return Reply.UNCHANGED;
+    }
+  }
+
+  /** Ends the attempt after its response has been sent. */
+  void closeLate(Outcome outcome) {
+    closesLate = true;
+    close(outcome);
+  }
+
   private Reply closeOnce(Outcome outcome) throws Failure {
     // A session before 1.7 refuses "marked", and its claims have no fingerprint.
     if (claim.json().contains("\"fingerprint\"")) {

@@ -59,6 +59,10 @@ final class Events {
     log.leftTransaction(action);
   }
 
+  void usedOrmLate() {
+    log.usedOrmLate(action);
+  }
+
   void closeFailed(Failure failure) {
     log.failure(action, "the idempotency key could not be closed yet", failure);
   }

@@ -15,6 +15,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
 import pgidempotency.internal.Framework;
 
 /** Leads one request with a key: reads it, claims the key, runs the handler, closes, responds. */
@@ -128,7 +129,7 @@ final class Exchange {
   }
 
   private void storeAndSend() throws IOException, ServletException {
-    Reply reply = close(response.getStatus(), response.headersToStore(), response.body());
+    Reply reply = closeOrPostpone(response.getStatus(), response.headersToStore(), response.body());
     if (reply.says("stored") && !rules.isSecret()) {
       response.newCookies().forEach(events::droppedCookie);
     }
@@ -139,6 +140,18 @@ final class Exchange {
       response.undoHandler();
     }
     response.send(reply, framework);
+  }
+
+  /** A success is stored only when the transaction of an earlier filter, if any, has committed. */
+  private Reply closeOrPostpone(int status, Map<String, String> headers, byte[] body) {
+    Outcome outcome = rules.outcomeOf(status, headers, body);
+    Outcome unknown = new Outcome(500, false, false, Map.of(), null);
+    Consumer<Boolean> closeLate =
+        hasCommitted -> attempt.closeLate(hasCommitted ? outcome : unknown);
+    if (status < 400 && framework.afterOuterTransaction(request, closeLate)) {
+      return attempt.previewClose(outcome);
+    }
+    return close(status, headers, body);
   }
 
   private void closeAfter(Throwable exception) {

@@ -45,6 +45,13 @@ final class Log {
         "A retry after a failure repeats that work.");
   }
 
+  void usedOrmLate(String action) {
+    warnOnce(
+        action,
+        "uses JPA after its handler has returned, so a key saves every later change to an entity.",
+        "If you change an entity only for the response, change a copy instead.");
+  }
+
   private static String idsOf(Reply.Claim claim, Sender sender) {
     String user = sender.mayLogUser() ? quoted(sender.user()) : "not shown";
     String tenant = sender.tenant() == null ? "" : ", tenant " + quoted(sender.tenant());

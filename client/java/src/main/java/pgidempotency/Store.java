@@ -111,6 +111,23 @@ final class Store {
         body);
   }
 
+  Reply closeAndRollBack(Reply.Claim claim, Map<String, Object> response, byte[] body)
+      throws Failure {
+    return use(
+        Patience.READ,
+        connection -> {
+          connection.setAutoCommit(false);
+          try {
+            return on(connection).close(claim, response, body);
+          } catch (Failure failure) {
+            throw new SQLException(failure);
+          } finally {
+            connection.rollback();
+            connection.setAutoCommit(true);
+          }
+        });
+  }
+
   /**
    * PostgreSQL has to give up before the socket timeout, or each try would leave a backend behind.
    * The handler's transaction has its locks already, and keeps its settings.

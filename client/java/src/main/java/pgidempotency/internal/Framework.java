@@ -5,6 +5,7 @@ import jakarta.servlet.http.HttpServletRequest;
 import java.security.Principal;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 
 /**
@@ -102,6 +103,17 @@ public interface Framework {
    */
   default Optional<Supplier<Transaction>> transactionOf(HttpServletRequest request) {
     return Optional.empty();
+  }
+
+  /**
+   * Waits for the end of a transaction that an earlier filter has begun.
+   *
+   * @param request the current thread's request
+   * @param callback learns whether that transaction has certainly committed
+   * @return false if there is no such transaction, so the callback will not run
+   */
+  default boolean afterOuterTransaction(HttpServletRequest request, Consumer<Boolean> callback) {
+    return false;
   }
 
   /** Throws the exception that an earlier filter turns into a 403, if the framework has one. */

@@ -23,6 +23,9 @@ public interface Transaction extends AutoCloseable {
   /** {@return whether the handler has returned a success in this transaction} */
   boolean hasReturned();
 
+  /** {@return whether the application has used its ORM after the handler had returned} */
+  boolean hasUsedOrmLate();
+
   /** {@return whether the connection has been closed} */
   boolean isDisconnected();
 

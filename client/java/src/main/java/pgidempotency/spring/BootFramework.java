@@ -6,6 +6,7 @@ import java.security.Principal;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Consumer;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import javax.sql.DataSource;
@@ -18,6 +19,7 @@ import org.springframework.context.ApplicationListener;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.util.ClassUtils;
+import org.springframework.util.StringUtils;
 import org.springframework.util.function.SingletonSupplier;
 import org.springframework.web.context.ServletContextAware;
 import pgidempotency.Options;
@@ -69,7 +71,7 @@ final class BootFramework
             () -> new JdbcRisks(context.getBeanProvider(DataSource.class).getIfUnique()));
   }
 
-  private static boolean has(String className) {
+  static boolean has(String className) {
     return ClassUtils.isPresent(className, BootFramework.class.getClassLoader());
   }
 
@@ -140,6 +142,14 @@ final class BootFramework
   @Override
   public Optional<Supplier<Transaction>> transactionOf(HttpServletRequest request) {
     return HAS_JDBC && HAS_MVC ? atomicRoutes.get().transactionOf(request) : Optional.empty();
+  }
+
+  @Override
+  public boolean afterOuterTransaction(HttpServletRequest request, Consumer<Boolean> callback) {
+    // With MockMvc, whose servlet has no name, the transaction is a test's, and outlasts retries.
+    return HAS_JDBC
+        && StringUtils.hasLength(request.getHttpServletMapping().getServletName())
+        && JdbcRisks.afterTransaction(callback);
   }
 
   @Override

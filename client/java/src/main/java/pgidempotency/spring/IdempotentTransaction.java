@@ -16,8 +16,19 @@ import org.springframework.transaction.annotation.Transactional;
  * outside of it, such as an email or a write with {@code REQUIRES_NEW}.
  *
  * <p>For an isolation level or a timeout, add {@link Transactional} to the same method. The
- * application does not start if the method is asynchronous or read-only, or names a propagation or
- * a transaction manager.
+ * application does not start if the method is asynchronous or read-only, names a propagation or a
+ * transaction manager, or would lose a stricter isolation level that its class declares.
+ *
+ * <p>With a key, the commit comes after Spring MVC has made the response. The README lists what
+ * that changes. Hibernate checks {@code OPTIMISTIC_FORCE_INCREMENT} only at the commit, so the
+ * response has the old version, and a conflict causes a 503. If you use JPA after the method has
+ * returned, such as for an audit row, all changes to entities are saved, and the log warns.
+ *
+ * <p>After an exception, a retry, a fallback or an exception handler gets a new transaction. Its
+ * response is stored if it has written or has the status 201 or 202, but not if it only reports the
+ * exception with a 200, a page or a redirect. Advice that retries or falls back needs an {@code
+ * Order} that puts it outside of the transaction. So put {@code Retryable} on this method, because
+ * a service cannot retry in a transaction that has failed.
  *
  * <p>A service that declares a stricter isolation level throws, and the level of a {@code
  * TransactionTemplate} is ignored. If you catch an SQL error or a transactional service's
@@ -25,7 +36,8 @@ import org.springframework.transaction.annotation.Transactional;
  *
  * <p>With a key, these also cause a 500: a violated deferred constraint, a success after {@code
  * setRollbackOnly()}, a stream, a response above 8 MiB, and a transaction that an earlier filter or
- * a test has begun. A Spring Security exception is not stored, so the retry runs. docs/limits.md
+ * a test has begun. The response to a Spring Security exception or to a failed optimistic lock is
+ * not stored, so the retry runs, unless the method itself catches that exception. docs/limits.md
  * lists other responses that are not stored despite a final status.
  *
  * <p>With a key, a failed after-commit callback is only logged. If the reply to a successful {@code

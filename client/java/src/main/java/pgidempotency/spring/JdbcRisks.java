@@ -3,8 +3,10 @@ package pgidempotency.spring;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import pgidempotency.internal.Framework.Risk;
 
@@ -16,8 +18,8 @@ final class JdbcRisks {
           "Set the option tenant. If you have no tenants, let it return null.");
   private static final Risk OUTER_TRANSACTION =
       new Risk(
-          "runs in a transaction of an earlier filter, so a success is replayed even if that"
-              + " transaction fails to commit.",
+          "runs in a transaction of an earlier filter, so a client can get a success although that"
+              + " transaction then fails to commit.",
           "Begin the transaction after AtMostOnceFilter.");
 
   private final boolean isRouting;
@@ -36,6 +38,22 @@ final class JdbcRisks {
       risks.add(OUTER_TRANSACTION);
     }
     return risks;
+  }
+
+  /** Returns false, and never calls back, unless the thread has a transaction that can write. */
+  static boolean afterTransaction(Consumer<Boolean> callback) {
+    if (!TransactionSynchronizationManager.isActualTransactionActive()
+        || TransactionSynchronizationManager.isCurrentTransactionReadOnly()) {
+      return false;
+    }
+    TransactionSynchronizationManager.registerSynchronization(
+        new TransactionSynchronization() {
+          @Override
+          public void afterCompletion(int status) {
+            callback.accept(status == STATUS_COMMITTED);
+          }
+        });
+    return true;
   }
 
   private static boolean isRouting(DataSource pool) {

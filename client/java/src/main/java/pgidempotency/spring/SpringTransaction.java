@@ -20,6 +20,9 @@ import pgidempotency.internal.Transaction;
 /** The transaction of an annotated handler, begun early so that the filter can claim the key. */
 final class SpringTransaction implements Transaction, TransactionSynchronization {
   private static final System.Logger LOGGER = System.getLogger("pgidempotency");
+  private static final boolean HAS_HIBERNATE =
+      BootFramework.has("org.hibernate.Session")
+          && BootFramework.has("org.springframework.orm.jpa.EntityManagerHolder");
 
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
@@ -27,6 +30,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   private Connection connection;
   private Runnable restart;
   private Throwable exception;
+  private LateChanges lateChanges; // null before the handler has returned, or without Hibernate
   private boolean hasReturned;
   private boolean blocksWrites;
   private boolean wasSuspended;
@@ -83,6 +87,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
     if (!status.isRollbackOnly()) {
       status.flush();
       hasReturned = true;
+      lateChanges = HAS_HIBERNATE ? new LateChanges() : null;
     }
   }
 
@@ -99,6 +104,11 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   @Override
   public boolean hasReturned() {
     return hasReturned;
+  }
+
+  @Override
+  public boolean hasUsedOrmLate() {
+    return lateChanges != null && lateChanges.mayBeIntended();
   }
 
   @Override
@@ -156,6 +166,9 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   @Override
   public void commitIf(Callable<Boolean> lastStep) {
+    if (lateChanges != null) {
+      lateChanges.refuseUnintended(); // now, because before-commit callbacks may change entities
+    }
     Callable<Boolean> step =
         () -> {
           isCommitting = lastStep.call();
