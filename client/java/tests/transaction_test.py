@@ -118,6 +118,7 @@ def test_success_that_cannot_commit_gets_500(t: Trial, trap: str) -> None:
         ("jpa_fallback", 202, ["queued"]),
         ("queueing_handler", 202, ["queued"]),
         ("reading_handler", 409, []),
+        ("template", 409, []),
     ],
 )
 def test_transaction_works_after_an_exception(
@@ -146,6 +147,11 @@ def test_exception_handler_can_retry_the_handler(t: Trial) -> None:
 
 def test_success_undone_by_a_second_call_is_not_sent(t: Trial) -> None:
     expect_problem(surrounded(t, "twice"), 500, "internal_error")
+    assert take_items(t) == []
+
+
+def test_fallback_fails_if_no_restart_is_possible(t: Trial) -> None:
+    expect_fresh(surrounded(t, "template_and_queueing_handler", statement="throw"), 500)
     assert take_items(t) == []
 
 

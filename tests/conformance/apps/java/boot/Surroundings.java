@@ -71,12 +71,18 @@ class Surroundings {
   @IdempotentTransaction
   Object surrounded(@PathVariable("how") String how, @RequestHeader("Statement") String statement) {
     Item item = items.add("order");
+    if (statement.equals("throw")) { // unlike an SQL error, this leaves the connection usable
+      throw new DuplicateKeyException("planned");
+    }
     jdbc.execute(statement);
     return item;
   }
 
   private Object surround(MethodInvocation call) throws Throwable {
     String how = (String) call.getArguments()[0];
+    if (how.startsWith("template")) {
+      return transactions.execute(status -> proceed(call));
+    }
     Item item;
     try {
       item = (Item) ((ProxyMethodInvocation) call).invocableClone().proceed();
@@ -103,6 +109,14 @@ class Surroundings {
     return item;
   }
 
+  private static Object proceed(MethodInvocation call) {
+    try {
+      return call.proceed();
+    } catch (Throwable error) {
+      throw (RuntimeException) error;
+    }
+  }
+
   private Object queue() {
     jdbc.execute("INSERT INTO items VALUES (gen_random_uuid(), 'queued', 0)");
     return ResponseEntity.accepted().body("queued");
@@ -110,8 +124,11 @@ class Surroundings {
 
   @ExceptionHandler(DataIntegrityViolationException.class)
   Object recover(HttpServletRequest request) {
-    if (request.getRequestURI().endsWith("/queueing_handler")) {
+    if (request.getRequestURI().endsWith("queueing_handler")) {
       return queue();
+    }
+    if (request.getRequestURI().endsWith("/template")) {
+      return ResponseEntity.status(409).body("duplicate");
     }
     var error = Map.of("error", jdbc.queryForObject("SELECT count(*) FROM items", Long.class));
     return ResponseEntity.status(request.getRequestURI().endsWith("/as_200") ? 200 : 409)

@@ -139,7 +139,7 @@ final class AtomicAttempt implements AutoCloseable {
     if (outcome.status() < 400 && hasUndoneSuccess) {
       throw new Failure("A second call of a handler has failed, which has undone the first call.");
     }
-    if (outcome.status() < 400 && onlyReportsException(outcome.status())) {
+    if (outcome.status() < 400 && onlyReportsException(outcome)) {
       closed = Reply.UNCHANGED;
       return false;
     }
@@ -155,10 +155,9 @@ final class AtomicAttempt implements AutoCloseable {
    * Some applications report an exception with a 200, a page or a redirect, and the retry has to
    * run. A fallback differs in that it writes, or says that it has accepted the work.
    */
-  private boolean onlyReportsException(int status) throws Failure {
+  private boolean onlyReportsException(Outcome outcome) throws Failure {
     return hasRestarted
-        && status != 201
-        && status != 202
+        && !outcome.confirmsWork()
         && !transaction.hasReturned()
         && !hadCallbacks
         && !store.on(transaction.connection()).mayHaveWritten();

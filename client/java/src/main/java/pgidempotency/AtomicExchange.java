@@ -122,8 +122,8 @@ final class AtomicExchange {
     if (outcome.status() >= 400) {
       return attempt.hasFailedTemporarily() ? Reply.UNCHANGED : attempt.storeError(outcome);
     }
-    if (attempt.transaction().exception() != null) {
-      return Reply.UNCHANGED; // advice inside the transaction has turned it into a response
+    if (attempt.transaction().exception() != null && !outcome.confirmsWork()) {
+      return Reply.UNCHANGED; // no restart was possible, and the response reports the exception
     }
     if (attempt.transaction().hasUsedOrmLate()) {
       events.usedOrmLate();

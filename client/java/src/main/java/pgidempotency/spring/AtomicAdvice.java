@@ -1,6 +1,7 @@
 package pgidempotency.spring;
 
 import java.sql.Connection;
+import java.util.Set;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.beans.factory.ObjectProvider;
@@ -11,12 +12,16 @@ import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.ErrorResponse;
 import org.springframework.web.context.request.RequestContextHolder;
 import org.springframework.web.context.request.ServletRequestAttributes;
 
 /** Makes an annotated handler behave alike with and without a key, so that any test sees a trap. */
 final class AtomicAdvice {
+  private static final Set<String> SCOPES =
+      Set.of(TransactionTemplate.class.getName(), TransactionAspectSupport.class.getName());
+
   private final ThreadLocal<Boolean> isInHandler = ThreadLocal.withInitial(() -> false);
   private final ObjectProvider<DataSource> pools;
 
@@ -30,6 +35,11 @@ final class AtomicAdvice {
     if (keyed == null) {
       return call.proceed();
     }
+    if (isInCallersTransaction()) { // whose rollback would fail if we had replaced it
+      Object result = call.proceed();
+      keyed.flushUnlessFailed();
+      return result;
+    }
     try {
       Object result = call.proceed();
       keyed.noteReturn();
@@ -38,6 +48,12 @@ final class AtomicAdvice {
       keyed.restartAfter(exception);
       throw exception;
     }
+  }
+
+  /** Whether outer advice has joined the transaction. Spring keeps no record of a template. */
+  private static boolean isInCallersTransaction() {
+    return StackWalker.getInstance()
+        .walk(frames -> frames.anyMatch(frame -> SCOPES.contains(frame.getClassName())));
   }
 
   Object runHandler(MethodInvocation call) throws Throwable {

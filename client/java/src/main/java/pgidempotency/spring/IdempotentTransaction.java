@@ -27,8 +27,9 @@ import org.springframework.transaction.annotation.Transactional;
  * <p>After an exception, a retry, a fallback or an exception handler gets a new transaction. Its
  * response is stored if it has written or has the status 201 or 202, but not if it only reports the
  * exception with a 200, a page or a redirect. Advice that retries or falls back needs an {@code
- * Order} that puts it outside of the transaction. So put {@code Retryable} on this method, because
- * a service cannot retry in a transaction that has failed.
+ * Order} that puts it outside of the transaction, and no other advice may begin a transaction
+ * around the method. So put {@code Retryable} on this method, because a service cannot retry in a
+ * transaction that has failed.
  *
  * <p>A service that declares a stricter isolation level throws, and the level of a {@code
  * TransactionTemplate} is ignored. If you catch an SQL error or a transactional service's

@@ -91,6 +91,12 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
     }
   }
 
+  void flushUnlessFailed() {
+    if (!status.isRollbackOnly()) {
+      status.flush();
+    }
+  }
+
   void restartAfter(Throwable thrown) {
     exception = thrown;
     restart.run();
