@@ -153,9 +153,13 @@ def test_keys_follow_rotated_credentials(tmp_path: Path) -> None:
         service.proxy.require_password("first")
         t.wait_until(takes_an_order, "an order with the new password")
 
-        expect_fresh(post(t, "/credentials?role=service&password=first", key=""), 200)
+        def changes_the_role() -> bool:
+            """Hikari does not evict a session that the application's pool is just opening."""
+            return post(t, "/credentials?role=service&password=first", key="").status == 200
+
+        assert changes_the_role()
         t.execute("DROP ROLE lease")  # its sessions stay open, but have no privileges
-        t.wait_until(takes_an_order, "an order as the new role")
+        t.wait_until(lambda: changes_the_role() and takes_an_order(), "an order as the new role")
 
 
 def test_handlers_follow_the_keys_after_a_switchover(service: Service, t: Trial) -> None:
