@@ -493,7 +493,7 @@ int main(int argc, char** argv) {
     });
     trantor::Logger::setOutputFunction([](const char* line, std::uint64_t size) { std::fwrite(line, 1, size, stderr); },
                                        [] {});
-    app().setIdleConnectionTimeout(0); // by default, a client that waits for a minute is disconnected
+    app().setIdleConnectionTimeout(0);  // by default, a client that waits for a minute is disconnected
     app().setLogLevel(trantor::Logger::kWarn).setThreadNum(1).addListener("127.0.0.1", 0).run();
     pool.reset();
 }
