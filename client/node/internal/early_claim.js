@@ -22,29 +22,31 @@ const BODY_MEMBER = /^(body|rawBody|files?|fields)$/;
 const ONLY_LAST_HANDLER =
   'is protected only in its last handler, so a retry runs the earlier handlers again, and they ' +
   'may write twice or refuse the retry.';
+const ADD_MIDDLEWARE =
+  'Replace idempotentRoutes() with protection.middleware in each route, right after its ' +
+  'authentication and its body parser.';
 const UNCHOSEN =
-  `${ONLY_LAST_HANDLER} Add protection.middleware to the route, right after its authentication. ` +
+  `${ONLY_LAST_HANDLER} ${ADD_MIDDLEWARE} ` +
   'If you cannot edit the route, see idempotentRoutes(app, { claimEarly: true }) and its ' +
   'conditions in the README. Set claimEarly to false if those handlers only authenticate and ' +
   'check permissions.';
 const UNKNOWN_SENDER =
   `${ONLY_LAST_HANDLER} claimEarly has no effect for a guest, if tenant() returns nothing, or if ` +
-  'an id contains "null" or "undefined". Add protection.middleware to the route, right after its ' +
-  'authentication.';
+  `an id contains "null" or "undefined". ${ADD_MIDDLEWARE}`;
 const KNOWN_AT_ONCE =
   'claimed its key as soon as claimEarly asked principal(), so a replay skips the rest of the ' +
   'route. That is safe if the request was authenticated by then. But if principal() returns a ' +
   'constant or a fallback, anybody who has the key gets the stored response. To be sure, replace ' +
-  'claimEarly with protection.middleware right after your authentication. Other routes may do ' +
-  'the same, and are not logged.';
+  'claimEarly with protection.middleware after your authentication and body parser. Other ' +
+  'routes may do the same, and are not logged.';
 const WAITED_FOR_BODY =
   'claimed its key late, because the function routes reads the body, which was not parsed yet. A ' +
   'retry runs the earlier handlers again, and they may write twice. Parse the body before them, ' +
   'or let that function read only the bodies that it needs.';
 const OTHER_OWNER =
   'changed its user or tenant after claimEarly had claimed the key, so one user could get the ' +
-  "response of another. Replace claimEarly with protection.middleware after each route's last " +
-  'change of the user or tenant.';
+  "response of another. Replace claimEarly with protection.middleware after each route's body " +
+  'parser and its last change of the user or tenant.';
 
 /**
  * For each request that a checkpoint has claimed, a function that runs a call under that claim, or
@@ -56,6 +58,8 @@ const claims = new WeakMap();
 const seenAnonymous = new WeakSet();
 /** @type {WeakMap<Request, number>} How many handlers ran while the claim waited for the body. */
 const waitsForBody = new WeakMap();
+/** @type {WeakMap<Request, string[]>} The options that have waited for I/O, such as a query. */
+const slowOptions = new WeakMap();
 
 /**
  * The id that an option returns now, if any. It is a promise only if the option is asynchronous.
@@ -82,14 +86,15 @@ function idOf({ options }, request, option) {
  * @param {Shared} shared
  * @param {Request} request
  * @param {import('../exchange.js').Identity} claimed
+ * @param {string[]} trusted the options that are not asked again
  */
-function hasOtherOwner(shared, request, claimed) {
+function hasOtherOwner(shared, request, claimed, trusted) {
   const ask = (/** @type {'principal' | 'tenant'} */ option) =>
     andThen(idOf(shared, request, option), (id) => (REMOVED_VALUE.test(`${id}`) ? undefined : id));
-  return andThen(ask('principal'), (user) => {
+  return andThen(trusted.includes('principal') ? claimed.user : ask('principal'), (user) => {
     if (user === undefined) return false;
     return andThen(
-      ask('tenant'),
+      trusted.includes('tenant') ? undefined : ask('tenant'),
       (tenant = claimed.tenant) =>
         principalOf(user, tenant) !== principalOf(claimed.user, claimed.tenant),
     );
@@ -107,6 +112,8 @@ function rememberClaim(shared, exchange, [request, response]) {
   const { identity } = exchange;
   const own = scope.getStore();
   const transaction = current.getStore();
+  // With own commits a query takes a second connection, which deadlocks if handlers hold the pool.
+  const trusted = (exchange.hasOwnCommits && slowOptions.get(request)) || [];
   const underClaim = (/** @type {() => unknown} */ call) =>
     scope.getStore() === own ? call() : scope.run(own, () => current.run(transaction, call));
   claims.set(request, (call, next) => {
@@ -114,13 +121,14 @@ function rememberClaim(shared, exchange, [request, response]) {
     const whileReadable = keepReadable(request);
     // A query of principal() must neither wait for a second connection nor mark the key.
     const hasChanged = scope.run(undefined, () =>
-      current.run(transaction, () => hasOtherOwner(shared, request, identity)),
+      current.run(transaction, () => hasOtherOwner(shared, request, identity, trusted)),
     );
     const proceed = (/** @type {boolean} */ mustFail) =>
       underClaim(() => (mustFail ? next(exchange.fail(OTHER_OWNER)) : whileReadable(call)));
     if (!(hasChanged instanceof Promise)) return proceed(hasChanged);
     // A handler may have begun to listen to the body, and the next one must not miss its start.
-    const paused = request.readableFlowing ? request.pause() : undefined;
+    const stream = /** @type {import('node:stream').Readable} */ (/** @type {unknown} */ (request));
+    const paused = stream.readableFlowing ? stream.pause() : undefined;
     const resumeAndProceed = (/** @type {boolean} */ mustFail) => {
       paused?.resume();
       return proceed(mustFail);
@@ -147,7 +155,10 @@ const unlessClaimed = (claiming, plain) => (request, response, next) => {
  * @param {'principal' | 'tenant'} option
  */
 async function isKnown(shared, request, option) {
+  const noteSlow = () => slowOptions.set(request, [...(slowOptions.get(request) ?? []), option]);
+  const nextTurn = setImmediate(noteSlow);
   const id = await idOf(shared, request, option);
+  clearImmediate(nextTurn);
   return id !== undefined && !MISSING_VALUE.test(id);
 }
 
@@ -185,9 +196,19 @@ async function canClaim(shared, request) {
   }
   if (shared.hasTenants && !(await isKnown(shared, request, 'tenant'))) return false;
   if (!(await rulesLackBody(shared, request))) return true;
-  shared.forgetRules(request); // an earlier route, as of app.all(), has asked without the body
   waitsForBody.set(request, (waitsForBody.get(request) ?? 0) + 1);
   return false;
+}
+
+/**
+ * A route's last handler can pass the request on, as in app.all(). The next route then needs rules
+ * that have seen the parsed body.
+ * @param {Shared} shared
+ * @param {Request} request
+ */
+function forgetRulesWithoutBody(shared, request) {
+  if (shared.hasRuleFunction && carriesKey(shared.options, request) && hasStream(request))
+    shared.forgetRules(request);
 }
 
 /**
@@ -256,4 +277,4 @@ function warnOfLateClaim({ hasTenants }, exchange, { request, claimEarly }) {
   else warnOfWait(exchange, request);
 }
 
-module.exports = { checkpointOf, unlessClaimed, warnOfLateClaim };
+module.exports = { checkpointOf, forgetRulesWithoutBody, unlessClaimed, warnOfLateClaim };

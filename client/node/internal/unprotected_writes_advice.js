@@ -25,7 +25,7 @@ const EXPRESS = {
   lateUser: lateUser(
     'Put this package behind your authentication: app.use(authenticate, protection). If each ' +
       "route authenticates for itself, add protection.middleware right after each route's " +
-      'authentication instead. If you cannot edit the routes, see ' +
+      'authentication and body parser instead. If you cannot edit the routes, see ' +
       'idempotentRoutes(app, { claimEarly: true }) and its conditions in the README. If ' +
       'the handler authenticates, let principal() call the same function: ' +
       ASK_IN_PRINCIPAL,

@@ -32,6 +32,7 @@ const json = (value) => ({
   headers: { 'Content-Type': 'application/json' },
   body: JSON.stringify(value),
 });
+const parse = express.json();
 const secretIfAsked = (req) => ({ oneTimeSecret: Boolean(req.body?.token) });
 
 async function serveRoute(handlers, { framework = express, wrap = asInReadme, ...options } = {}) {
@@ -212,14 +213,21 @@ test('a rule is asked once, and principal() never, without a key', async () => {
   assert.deepEqual([await send({ ...json({ a: 1 }), key: null }), calls], ['201', [{ a: 1 }]]);
 });
 
-test('a rule that reads the body is asked again after app.all()', async () => {
-  const [path, token] = [newPath(), newKey()];
-  const app = express().all(path, signIn, setting({}));
-  app.post(path, express.json(), (req, res) => write(req, res, () => res.json({ token })));
-  const request = await listen(asInReadme(protection({ routes: secretIfAsked }), app));
-  assert.deepEqual(await postTwice(request, path, json({ token: true })), ['200', '409 replay']);
-  assert.equal(await sqlRow('SELECT FROM idempotency_keys k WHERE k::text ~ $1', token), undefined);
-});
+for (const [name, setUp] of Object.entries({
+  'the route': (app, path, last) => app.all(path, signIn, setting({})).post(path, parse, last),
+  'app.all()': (app, path, last) => app.all(path, signIn, parse).post(path, last),
+  'app.use()': (app, path, last) =>
+    app.use(signIn).all(path, setting({})).use(parse).post(path, last),
+})) {
+  test(`a rule is asked again after app.all(), if ${name} parses the body`, async () => {
+    const [path, token] = [newPath(), newKey()];
+    const app = setUp(express(), path, (req, res) => write(req, res, () => res.json({ token })));
+    const request = await listen(asInReadme(protection({ routes: secretIfAsked }), app));
+    assert.deepEqual(await postTwice(request, path, json({ token: true })), ['200', '409 replay']);
+    const stored = await sqlRow('SELECT FROM idempotency_keys k WHERE k::text ~ $1', token);
+    assert.equal(stored, undefined);
+  });
+}
 
 test('the claim follows the parser if a rule throws without the body', async () => {
   const routes = ({ body }) => ({ oneTimeSecret: body.token });
@@ -266,6 +274,26 @@ test('principal() can read through a pool of one connection after the claim', as
   const lose = (req, res, next) => outsideOfRequest(next);
   const request = await listen(asInReadme(made, express().post(path, signIn, lose, respond)));
   assert.deepEqual(await postTwice(request, path), REPLAYED);
+});
+
+test('tenant() takes no second connection while a handler holds one', async (t) => {
+  const [path, small] = [newPath(), new pg.Pool({ max: 1 })];
+  t.after(() => small.end());
+  const waiting = [];
+  const tenant = async () => {
+    if (small.totalCount > small.idleCount)
+      waiting.push(path); // a query would never end
+    else await small.query('SELECT');
+    return 'main';
+  };
+  const made = protect(small, { principal: ({ user }) => user, tenant, atomic: false });
+  const hold = async (req, res, next) => setting({ db: await small.connect() })(req, res, next);
+  const release = (req, res) => {
+    req.db.release();
+    respond(req, res);
+  };
+  const request = await listen(asInReadme(made, express().post(path, signIn, hold, release)));
+  assert.deepEqual([await post(request, path), waiting], ['201', []]);
 });
 
 test('a write of principal() does not keep a failed request from running again', async () => {
