@@ -25,9 +25,6 @@ func (t *transaction) join(ctx context.Context, db Database, work func(tx any) e
 	if t.hasSucceeded.Load() {
 		return errHasSucceeded
 	}
-	if db != t.database {
-		return t.refuse("on another DB than the route's Rules.Atomic")
-	}
 	if err := t.awaitOtherCalls(ctx); err != nil {
 		return err
 	}
@@ -37,6 +34,8 @@ func (t *transaction) join(ctx context.Context, db Database, work func(tx any) e
 	switch cause := t.doomedBy.Load(); {
 	case t.hasSucceeded.Load():
 		return errHasSucceeded
+	case db != t.database: // only now, because a commit in progress would not notice the refusal
+		return t.refuse("on another DB than the route's Rules.Atomic")
 	case cause != nil: // without the cause's SQLSTATE, so that a loop of retries ends
 		return fmt.Errorf("idempotency: the request has already failed: %v", *cause)
 	case t.session == nil:
@@ -89,10 +88,12 @@ func (t *transaction) runCall(ctx context.Context, work func(tx any) error) (err
 	hasReturned := false
 	defer func() {
 		t.runningCall.Store(0)
-		t.watchdog.allow(patienceBetweenCalls)
 		if err != nil || !hasReturned { // the handler may recover from a panic
 			t.undoCall(err)
+		} else {
+			t.watchdog.noteProgress() // a loop that repeats a failing call makes none
 		}
+		t.watchdog.allow(patienceBetweenCalls)
 	}()
 	err = work(t.session.tx)
 	hasReturned = true

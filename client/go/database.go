@@ -35,7 +35,7 @@ func (db *DB[Tx]) beginForKey(keys *store, timeout time.Duration) (*session, err
 // other request, this is an ordinary transaction, which commits before InTx returns.
 //
 // The key's transaction stays open after InTx returns, so:
-//   - Return the error of every failed statement. Your own commit or rollback causes a 500.
+//   - Return or wrap the error of each failed statement. Your own commit or rollback causes a 500.
 //   - SET LOCAL lasts until the response, so reset any role that you set.
 //   - Deferred constraints are checked only at the end, and READ ONLY fails the request.
 //   - Use pg_advisory_xact_lock, because you would release a mutex or a session lock too early.
@@ -43,7 +43,7 @@ func (db *DB[Tx]) beginForKey(keys *store, timeout time.Duration) (*session, err
 //   - Pass work that needs the committed rows to [OnCommit].
 //
 // The pool's hooks get the context's values as they were when the key was claimed. Once the client
-// has gone, the request fails if it makes no call for five minutes, or if a call takes 30 minutes.
+// has gone, the request fails if no call succeeds for five minutes, or for 30 while one is running.
 //
 // InTx takes the request, because a context such as *gin.Context would not lead to the key.
 func (db *DB[Tx]) InTx(r *http.Request, work func(Tx) error) error {

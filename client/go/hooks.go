@@ -3,6 +3,7 @@
 package idempotency
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"sync"
@@ -16,12 +17,18 @@ import (
 // response is sent. It does not run after an error response, or for a replay. In any other request,
 // InTx has already committed, so hook runs at once.
 //
-// A hook can use InTx and the pool, and its panic is only logged. A crash can skip a hook, so write
-// a job that must not be lost to a table, inside InTx.
-func OnCommit(r *http.Request, hook func()) {
+// Like a goroutine, a hook can outlive its handler and its router, so copy the values that it needs
+// beforehand. By then, a gin.Context, an echo.Context and chi's URL parameters can belong to
+// another user's request, and r's context can be cancelled. So the hook gets a context that does
+// not end. To write, it can call InTx with r.WithContext(ctx).
+//
+// A hook's panic is only logged. A crash can skip a hook, so write a job that must not be lost to a
+// table, inside InTx.
+func OnCommit(r *http.Request, hook func(context.Context)) {
 	if isInsideWork() {
 		panic("idempotency: call OnCommit after InTx has returned")
 	}
+	ctx := context.WithoutCancel(r.Context())
 	report := reporter{action: actionOf(r)}
 	run := func() {
 		defer func() {
@@ -29,7 +36,7 @@ func OnCommit(r *http.Request, hook func()) {
 				report.logError(fmt.Sprint("a hook has panicked: ", cause))
 			}
 		}()
-		hook()
+		hook(ctx)
 	}
 	if exchange := exchangeOf(r); exchange != nil {
 		report.log = exchange.once.log

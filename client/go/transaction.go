@@ -78,6 +78,7 @@ func (t *transaction) open(client context.Context) (opened reply, err error) {
 
 // giveUp frees the connection of a stuck handler. The context ends a wait inside InTx.
 func (t *transaction) giveUp() {
+	t.watchdog.stop()
 	t.report.logError(errStuck.Error())
 	t.doom(errStuck)
 	t.cancelHandler()

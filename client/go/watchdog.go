@@ -21,17 +21,24 @@ var errStuck = temporaryError{errors.New("the handler has made no progress for m
 type watchdog struct {
 	lock      sync.Mutex
 	patience  time.Duration
+	since     time.Time // the last progress, or the start
 	timer     *time.Timer
 	isStopped bool
 }
 
-// allow notes progress, and sets how long the next step may take.
+func (w *watchdog) noteProgress() {
+	w.lock.Lock()
+	defer w.lock.Unlock()
+	w.since = time.Now()
+}
+
+// allow sets how long the handler may go without progress.
 func (w *watchdog) allow(patience time.Duration) {
 	w.lock.Lock()
 	defer w.lock.Unlock()
 	w.patience = patience
 	if w.timer != nil && !w.isStopped {
-		w.timer.Reset(patience)
+		w.timer.Reset(patience - time.Since(w.since))
 	}
 }
 
@@ -39,7 +46,7 @@ func (w *watchdog) start(onStuck func()) {
 	w.lock.Lock()
 	defer w.lock.Unlock()
 	if !w.isStopped {
-		w.timer = time.AfterFunc(w.patience, onStuck)
+		w.since, w.timer = time.Now(), time.AfterFunc(w.patience, onStuck)
 	}
 }
 

@@ -59,3 +59,13 @@ func TestCallsGiveAHandlerMoreTime(t *testing.T) {
 		t.Errorf("%v during a call, and %v after it", during, held.watchdog.patience)
 	}
 }
+
+func TestLoopOfFailingCallsIsNoProgress(t *testing.T) {
+	for _, err := range []error{nil, errors.New("conflict")} {
+		held, _ := openTransaction(nil)
+		_ = held.join(context.Background(), nil, func(any) error { return err })
+		if hasProgress := !held.watchdog.since.IsZero(); hasProgress != (err == nil) {
+			t.Errorf("progress after the error %v: %v", err, hasProgress)
+		}
+	}
+}

@@ -62,7 +62,7 @@ func TestIgnoredMistakeInInTxFailsTheRequest(t *testing.T) {
 			INSERT INTO seats VALUES (1), (1)`)},
 		"hidden error": {"25P02", func(tx *sql.Tx) error { tx.Exec("SELECT 1/0"); return nil }},
 		"nested":       {"in use", func(*sql.Tx) error { return s.order(request, nothingMore) }},
-		"another DB": {"another DB", func(*sql.Tx) error {
+		"nested on another DB": {"in use", func(*sql.Tx) error {
 			return idempotency.SQL(s.pool, nil).InTx(request, nothingMore)
 		}},
 	} {

@@ -172,6 +172,33 @@ func TestInTxAfterTheResponseWritesOnlyAfterASuccess(t *testing.T) {
 	}
 }
 
+func TestCallOnAnotherDBFailsTheRequestOrFollowsItsCommit(t *testing.T) {
+	s, done := newAtomicShop(t), make(chan error)
+	other := atomicShop{s.shop, s.pool, idempotency.SQL(s.pool, nil)}
+	release := s.holdCommits("orders")
+	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
+		s.order(r, nothingMore)
+		created(w, r)
+		if r.URL.Path == "/at-once" {
+			other.order(r, nothingMore)
+			return
+		}
+		detached := r.WithContext(context.WithoutCancel(r.Context()))
+		go func() {
+			for s.count("pg_locks WHERE locktype = 'advisory' AND NOT granted") == 0 {
+				time.Sleep(10 * time.Millisecond)
+			}
+			time.AfterFunc(100*time.Millisecond, release) // usually after the call has begun
+			done <- other.order(detached, nothingMore)
+		}()
+	})
+	s.expectOrders(s.post("/at-once", s.key, ""), 500, 0)
+	s.expectLogged("another DB")
+	got := s.post("/", s.key, "")
+	expect(t, "error", <-done, nil)
+	s.expectOrders(got, 201, 2)
+}
+
 func TestManyCallsHoldFewLocksAndCanBeUndone(t *testing.T) {
 	for status, orders := range map[int]int{201: 150, 422: 0} {
 		s := newAtomicShop(t)
@@ -236,10 +263,13 @@ func TestHookSeesTheRowsWithAndWithoutAKey(t *testing.T) {
 	var seen []int
 	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
 		expect(t, "error", s.order(r, nothingMore), nil)
-		idempotency.OnCommit(r, func() { panic("planned") })
-		idempotency.OnCommit(r, func() {
+		idempotency.OnCommit(r, func(context.Context) { panic("planned") })
+		limited, cancel := context.WithCancel(r.Context()) // as a timeout middleware does
+		defer cancel()
+		r = r.WithContext(limited)
+		idempotency.OnCommit(r, func(ctx context.Context) {
 			seen = append(seen, s.orders())
-			expect(t, "error in the hook", s.order(r, nothingMore), nil)
+			expect(t, "error in the hook", s.order(r.WithContext(ctx), nothingMore), nil)
 		})
 		created(w, r)
 	})
@@ -255,7 +285,7 @@ func TestHookInsideInTxPanicsWithAndWithoutAKey(t *testing.T) {
 	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
 		defer func() { expect(t, "has panicked", recover() != nil, true); created(w, r) }()
 		s.order(r, func(*sql.Tx) error {
-			idempotency.OnCommit(r, func() { t.Error("the hook ran") })
+			idempotency.OnCommit(r, func(context.Context) { t.Error("the hook ran") })
 			return nil
 		})
 	})

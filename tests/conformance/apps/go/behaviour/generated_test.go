@@ -82,7 +82,7 @@ var ordinarySteps = map[string]step{
 			"WHERE name LIKE '" + h.label + "%'"
 		err := statement("SELECT")(h)
 		if err == nil {
-			idempotency.OnCommit(h.request, func() { h.elsewhere(write) })
+			idempotency.OnCommit(h.request, func(context.Context) { h.elsewhere(write) })
 		}
 		return err
 	},
