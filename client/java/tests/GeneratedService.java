@@ -85,7 +85,6 @@ class Tenants implements WebMvcConfigurer, HandlerInterceptor, TransactionExecut
   static final ThreadLocal<String> CURRENT = new ThreadLocal<>();
   static final ThreadLocal<String> AT_BEGIN = new ThreadLocal<>(); // which would choose the pool
 
-  @Autowired JdbcTemplate jdbc;
   @Autowired Later later;
 
   @Override
@@ -101,9 +100,6 @@ class Tenants implements WebMvcConfigurer, HandlerInterceptor, TransactionExecut
   @Override
   public boolean preHandle(HttpServletRequest in, HttpServletResponse out, Object handler) {
     CURRENT.set("acme");
-    if (in.getHeader("Script").contains("early_write")) {
-      jdbc.update("INSERT INTO notes VALUES ('early')");
-    }
     return true;
   }
 
@@ -158,7 +154,6 @@ class Handler {
       case "after_rollback" -> events.publishEvent(new AfterRollback(() -> write("apart " + name)));
 
       case "retried" -> failOnce(name, () -> fail(new Flaky()));
-      case "retried_sql" -> failOnce(name, () -> raise("serialization_failure"));
       case "fallback" -> throw new NeedsFallback();
       case "queued" -> throw new NeedsQueue();
 
@@ -171,7 +166,6 @@ class Handler {
       case "other_connection" -> later.add(Place.ASPECT, () -> write(name + readElsewhere()));
       case "listener_reads_tenant" -> afterCommit(() -> write(name + Tenants.CURRENT.get()));
       case "tenant_at_begin" -> write(name + Tenants.AT_BEGIN.get());
-      case "early_write_and_fallback" -> throw new NeedsFallback(); // see Tenants.preHandle
       case "exception_handler_writes" -> {
         later.add(Place.EXCEPTION_HANDLER, () -> write(name));
         throw new Declined();
@@ -179,10 +173,6 @@ class Handler {
       case "aspect_renames" -> later.add(Place.ASPECT, () -> item.name = name);
       case "advice_renames" -> later.add(Place.ADVICE, () -> item.name = name);
       case "interceptor_renames" -> later.add(Place.INTERCEPTOR, () -> item.name = name);
-      case "advice_renames_and_queries" -> {
-        later.add(Place.ADVICE, () -> item.name = name);
-        later.add(Place.ADVICE, this::countItems);
-      }
       case "deferred_constraint" -> jdbc.update("INSERT INTO deferred VALUES (1), (1)");
       case "before_commit_throws" ->
           events.publishEvent(new BeforeCommit(() -> fail(new Declined())));
@@ -215,10 +205,6 @@ class Handler {
 
   private void afterCommit(Callable<?> work) {
     events.publishEvent(new AfterCommit(work));
-  }
-
-  private int raise(String condition) {
-    return jdbc.update("DO 'BEGIN RAISE " + condition + "; END'");
   }
 
   private void failOnce(String name, Callable<?> failure) throws Exception {

@@ -21,26 +21,26 @@ SEEDS = range(*map(int, os.environ.get("GENERATED_SEEDS", "0:80").split(":")))
 WRITES = ["jdbc", "persist", "rename", "count", "savepoint", "aspect_writes"]
 WRITES += ["apart", "apart_fails"]
 LISTENERS = ["before_commit", "after_commit", "after_rollback", "listener_reads_upload"]
-RECOVERIES = ["retried", "retried_sql", "fallback", "queued"]
-ERRORS = ["duplicate", "declined", "checked", "missing", "caught", "returns_400"]
+ERRORS = ["declined", "checked", "missing", "caught", "returns_400"]
 
 # The steps that a key does change: their status with a key, and their words in the README's list.
 EXCEPTIONS = {
     "other_connection": (200, "other connections cannot see your rows"),
     "listener_reads_tenant": (200, "listeners miss their thread-local values"),
     "tenant_at_begin": (200, "select a tenant in an earlier filter"),
-    "early_write_and_fallback": (202, "undoes earlier writes of interceptors"),
     "exception_handler_writes": (422, "`@ExceptionHandler`"),
-    "aspect_renames": (500, "Changing an entity after the method"),
-    "advice_renames": (500, "Changing an entity after the method"),
-    "interceptor_renames": (500, "Changing an entity after the method"),
-    "advice_renames_and_queries": (200, "is saved with a warning"),
+    "aspect_renames": (200, "A change to an entity after the method"),
+    "advice_renames": (200, "A change to an entity after the method"),
+    "interceptor_renames": (200, "A change to an entity after the method"),
     "deferred_constraint": (500, "deferred constraint"),
     "before_commit_throws": (500, "failing before-commit listener"),
     "dry_run": (500, "`setRollbackOnly()`"),
     "before_commit_renames": (200, "lacks a before-commit listener's changes"),
     "forced_version": (200, "`OPTIMISTIC_FORCE_INCREMENT`"),
 }
+# These steps go on after an exception, which a key also changes. They have that status with a key.
+RECOVERIES = {"retried": 500, "fallback": 202, "queued": 202, "duplicate": 500}
+AFTER_EXCEPTION = "After an exception"
 # No handler can cause this item of the list, so transaction_test.py causes it with a proxy.
 LOST_REPLY = "the reply to `COMMIT` is lost"
 
@@ -89,8 +89,8 @@ def trial(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trial]:
 
 def generate(seed: int) -> list[str]:
     dice = random.Random(seed)
-    groups = [WRITES, LISTENERS, RECOVERIES, ERRORS, list(EXCEPTIONS)]
-    chosen = dice.choices(groups, weights=[12, 7, 4, 2, 2], k=dice.randint(2, 6))
+    groups = [WRITES, LISTENERS, ERRORS, list(EXCEPTIONS)]
+    chosen = dice.choices(groups, weights=[12, 7, 2, 2], k=dice.randint(2, 6))
     return [dice.choice(group) for group in chosen]
 
 
@@ -144,7 +144,7 @@ def test_key_changes_nothing(t: Trial, seed: int) -> None:
         expect_as_without_a_key(t, steps, keyed)
 
 
-@pytest.mark.parametrize("step", WRITES + LISTENERS + RECOVERIES + ERRORS)
+@pytest.mark.parametrize("step", WRITES + LISTENERS + ERRORS)
 def test_key_does_not_change_a_single_step(t: Trial, step: str) -> None:
     """A generated handler can end before it reaches a step, so each step also runs alone."""
     expect_as_without_a_key(t, ["jdbc", step], run_with_a_key(t, ["jdbc", step]))
@@ -157,10 +157,17 @@ def test_exception_still_differs(t: Trial, step: str) -> None:
     assert keyed != run(t, ["jdbc", step], key="")
 
 
+@pytest.mark.parametrize("step", RECOVERIES)
+def test_recovery_still_differs(t: Trial, step: str) -> None:
+    keyed = run(t, ["jdbc", step], new_key())
+    assert (keyed.status, keyed.rows) == (RECOVERIES[step], [])
+    assert keyed != run(t, ["jdbc", step], key="")
+
+
 def test_readme_lists_the_same_exceptions() -> None:
     readme = (ROOT / "client/java/README.md").read_text()
     section = readme.partition("\n## One transaction\n")[2].partition("\n## ")[0]
     items = [" ".join(item.split()) for item in re.findall(r"^- .*(?:\n  .*)*", section, re.M)]
-    phrases = [LOST_REPLY, *(phrase for _, phrase in EXCEPTIONS.values())]
+    phrases = [AFTER_EXCEPTION, LOST_REPLY, *(phrase for _, phrase in EXCEPTIONS.values())]
     assert [phrase for phrase in phrases if not any(phrase in item for item in items)] == []
     assert [item for item in items if not any(phrase in item for phrase in phrases)] == []

@@ -7,26 +7,13 @@ import json
 import re
 import subprocess
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from client import Response
 from java_services import BUILD, JAVA, ROOT, Service, serving
 from proxy import LOSE_REPLY
-from script import (
-    KILL_AT_COMMIT,
-    KILL_SESSION,
-    ORDER,
-    WAIT_AT_GATE,
-    at_commit,
-    failure,
-    in_attempts,
-    insert,
-    notice,
-    script,
-    write,
-)
+from script import KILL_AT_COMMIT, ORDER, at_commit, failure, insert, notice, script, write
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 
 CLASSES = f"{BUILD}/boot:{BUILD}/boot/*"
@@ -51,10 +38,6 @@ def trial(service: Service) -> Iterator[Trial]:
 
 def post(t: Trial, trap: str, statement: str = "SELECT", key: str | None = None) -> Response:
     return t.post("", f"/trap/{trap}", headers=[("Statement", statement)], key=key)
-
-
-def surrounded(t: Trial, how: str, statement: str = "SELECT", key: str | None = None) -> Response:
-    return t.post("", f"/around/{how}", headers=[("Statement", statement)], key=key)
 
 
 def take_items(t: Trial) -> list[str]:
@@ -105,83 +88,16 @@ def test_key_changes_nothing(t: Trial, trap: str, status: int, items: list[str])
     assert (retry.status, retry.is_replay, take_items(t)) == (status, status < 500, [])
 
 
-@pytest.mark.parametrize("trap", ["dry_run", "callable", "long", "outer"])
+@pytest.mark.parametrize("trap", ["dry_run", "callable", "long", "outer", "retried"])
 def test_success_that_cannot_commit_gets_500(t: Trial, trap: str) -> None:
     expect_fresh(post(t, trap), 500)
     assert (take_items(t), t.stored("state")) == ([], None)
 
 
-@pytest.mark.parametrize(
-    ("how", "status", "items"),
-    [
-        ("fallback", 202, ["queued"]),
-        ("jpa_fallback", 202, ["queued"]),
-        ("queueing_handler", 202, ["queued"]),
-        ("reading_handler", 409, []),
-        ("template", 409, []),
-    ],
-)
-def test_transaction_works_after_an_exception(
-    t: Trial, how: str, status: int, items: list[str]
-) -> None:
-    for key in "", t.key:
-        first = surrounded(t, how, failure("23505"), key)
-        expect_fresh(first, status)
-        assert take_items(t) == items
-    expect_replay(surrounded(t, how), first)
-
-
-def test_advice_can_retry_the_handler(t: Trial) -> None:
-    first = surrounded(t, "retry", in_attempts(1, failure("40001")))
-    expect_fresh(first, 200)
-    expect_replay(surrounded(t, "retry"), first)
-    assert take_items(t) == ["order"]
-
-
-def test_exception_handler_can_retry_the_handler(t: Trial) -> None:
-    first = post(t, "retried")
-    expect_fresh(first, 200)
-    expect_replay(post(t, "retried"), first)
-    assert take_items(t) == ["order"]
-
-
-def test_success_undone_by_a_second_call_is_not_sent(t: Trial) -> None:
-    expect_problem(surrounded(t, "twice"), 500, "internal_error")
-    assert take_items(t) == []
-
-
-def test_fallback_fails_if_no_restart_is_possible(t: Trial) -> None:
-    expect_fresh(surrounded(t, "template_and_queueing_handler", statement="throw"), 500)
-    assert take_items(t) == []
-
-
-def test_exception_reported_as_200_is_not_stored(t: Trial) -> None:
-    assert surrounded(t, "as_200", failure("23505")).json() == {"error": 0}
-    expect_fresh(surrounded(t, "as_200"), 200)
-    assert take_items(t) == ["order"]
-
-
-@pytest.mark.parametrize("how", ["retry", "fallback", "jpa_fallback"])
-def test_nothing_is_written_after_a_lost_connection(t: Trial, how: str) -> None:
-    response = surrounded(t, how, in_attempts(1, KILL_SESSION))
-    expect_problem(response, 503, "service_unavailable")
-    assert (take_items(t), t.attempts()) == ([], 1)
-
-
-@pytest.mark.parametrize("how", ["retry", "fallback"])
-def test_nothing_is_written_after_another_process_has_taken_the_key(t: Trial, how: str) -> None:
-    statement = f"{WAIT_AT_GATE}; {in_attempts(1, failure('23505'))}"
-    with ThreadPoolExecutor() as threads:
-        with t.closed_gate():
-            call = t.start("", f"/around/{how}", headers=[("Statement", statement)])
-            t.wait_at_gate()
-            t.rival.execute("BEGIN")
-            claim = threads.submit(t.open_in_another_process, f"around/{how}")
-            t.wait_until(t.waiting_for_keys, "the other process")
-        claim.result()
-    expect_problem(call.response(), 409, "request_in_progress")
-    t.rival.execute("ROLLBACK")
-    assert (take_items(t), t.attempts()) == ([], 1)
+def test_success_after_an_exception_is_logged_and_not_stored(t: Trial) -> None:
+    for _ in range(2):
+        expect_fresh(t.post("", "/fallback"), 202)
+    assert count_in_log(t, "sends a success after its handler has thrown") == 1
 
 
 def test_statement_on_a_closed_connection_gets_503(t: Trial) -> None:
@@ -194,27 +110,6 @@ def test_failed_optimistic_lock_lets_the_retry_run(t: Trial, how: str, status: i
     expect_fresh(t.post("", f"/contended/{how}"), status)
     expect_fresh(t.post("", f"/contended/{how}"), 200)
     assert count_in_log(t, "did not reply to COMMIT") == 0
-
-
-def test_change_after_the_handler_is_not_saved(t: Trial) -> None:
-    expect_fresh(surrounded(t, "mask", key=""), 200)
-    assert take_items(t) == ["order"]
-    expect_problem(surrounded(t, "mask"), 500, "internal_error")
-    assert take_items(t) == []
-    assert count_in_log(t, "An entity was changed after the handler had returned")
-
-
-@pytest.mark.parametrize(
-    ("how", "items", "warnings"),
-    [("inner_change", ["changed"], 0), ("audit", ["audit", "order"], 1)],
-)
-def test_advice_saves_what_it_saves_without_a_key(
-    t: Trial, how: str, items: list[str], warnings: int
-) -> None:
-    for key in "", t.key:
-        expect_fresh(surrounded(t, how, key=key), 200)
-        assert take_items(t) == items
-    assert count_in_log(t, "uses JPA after its handler has returned") == warnings
 
 
 def test_listener_can_read_an_upload_after_the_commit(t: Trial) -> None:

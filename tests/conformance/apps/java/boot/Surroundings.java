@@ -4,7 +4,6 @@ package atomic;
 import atomic.Traps.Item;
 import atomic.Traps.Items;
 import jakarta.persistence.*;
-import jakarta.servlet.http.HttpServletRequest;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.*;
@@ -14,7 +13,6 @@ import org.aspectj.lang.ProceedingJoinPoint;
 import org.aspectj.lang.annotation.Around;
 import org.aspectj.lang.annotation.Aspect;
 import org.springframework.aop.Advisor;
-import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.support.NameMatchMethodPointcutAdvisor;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.beans.factory.config.BeanDefinition;
@@ -26,7 +24,6 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.annotation.*;
 import org.springframework.transaction.event.TransactionalEventListener;
-import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.bind.annotation.*;
 import org.springframework.web.multipart.MultipartFile;
 import pgidempotency.spring.IdempotentTransaction;
@@ -39,13 +36,12 @@ class Surroundings {
   @PersistenceContext EntityManager entities;
   @Autowired Items items;
   @Autowired JdbcTemplate jdbc;
-  @Autowired TransactionTemplate transactions;
   @Autowired ApplicationEventPublisher events;
 
   @Bean
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static Advisor outerAdvisor() {
-    MethodInterceptor advice = call -> ((Surroundings) call.getThis()).surround(call);
+    MethodInterceptor advice = call -> call.proceed();
     var advisor = new NameMatchMethodPointcutAdvisor(advice);
     advisor.setMappedName("surrounded");
     advisor.setOrder(0);
@@ -58,81 +54,20 @@ class Surroundings {
   @Component
   static class InnerAspect {
     @Around("execution(* atomic.Surroundings.surrounded(..))")
-    Object change(ProceedingJoinPoint call) throws Throwable {
-      var item = (Item) call.proceed();
-      if (call.getArgs()[0].equals("inner_change")) {
-        item.name = "changed";
-      }
-      return item;
-    }
-  }
-
-  @PostMapping("/around/{how}")
-  @IdempotentTransaction
-  Object surrounded(@PathVariable("how") String how, @RequestHeader("Statement") String statement) {
-    Item item = items.add("order");
-    if (statement.equals("throw")) { // unlike an SQL error, this leaves the connection usable
-      throw new DuplicateKeyException("planned");
-    }
-    jdbc.execute(statement);
-    return item;
-  }
-
-  private Object surround(MethodInvocation call) throws Throwable {
-    String how = (String) call.getArguments()[0];
-    if (how.startsWith("template")) {
-      return transactions.execute(status -> proceed(call));
-    }
-    Item item;
-    try {
-      item = (Item) ((ProxyMethodInvocation) call).invocableClone().proceed();
-    } catch (DataAccessException error) {
-      return switch (how) {
-        case "retry" -> call.proceed();
-        case "fallback" -> queue();
-        case "jpa_fallback" -> ResponseEntity.accepted().body(items.add("queued"));
-        default -> throw error;
-      };
-    }
-    switch (how) {
-      case "mask" -> item.name = "*****";
-      case "twice" -> {
-        try {
-          call.proceed(); // violates the unique name
-        } catch (DataAccessException duplicate) {
-          return item;
-        }
-      }
-      case "audit" -> transactions.executeWithoutResult(status -> items.add("audit"));
-      default -> {}
-    }
-    return item;
-  }
-
-  private static Object proceed(MethodInvocation call) {
-    try {
+    Object passOn(ProceedingJoinPoint call) throws Throwable {
       return call.proceed();
-    } catch (Throwable error) {
-      throw (RuntimeException) error;
     }
   }
 
-  private Object queue() {
-    jdbc.execute("INSERT INTO items VALUES (gen_random_uuid(), 'queued', 0)");
+  @PostMapping("/fallback")
+  @IdempotentTransaction
+  Object surrounded() {
+    throw new UnsupportedOperationException("planned");
+  }
+
+  @ExceptionHandler(UnsupportedOperationException.class)
+  ResponseEntity<String> queue() {
     return ResponseEntity.accepted().body("queued");
-  }
-
-  @ExceptionHandler(DataIntegrityViolationException.class)
-  Object recover(HttpServletRequest request) {
-    if (request.getRequestURI().endsWith("queueing_handler")) {
-      return queue();
-    }
-    if (request.getRequestURI().endsWith("/template")) {
-      return ResponseEntity.status(409).body("duplicate");
-    }
-    var error = Map.of("error", jdbc.queryForObject("SELECT count(*) FROM items", Long.class));
-    return ResponseEntity.status(request.getRequestURI().endsWith("/as_200") ? 200 : 409)
-        .body(error);
   }
 
   /** Another user changes the item meanwhile, unless that has happened before. */

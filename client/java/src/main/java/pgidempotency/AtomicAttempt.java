@@ -1,8 +1,6 @@
 package pgidempotency;
 
-import java.sql.SQLException;
 import java.util.Map;
-import java.util.Optional;
 import java.util.function.Supplier;
 import pgidempotency.internal.Transaction;
 
@@ -16,11 +14,6 @@ final class AtomicAttempt implements AutoCloseable {
   private Reply.Claim claim;
   private Reply closed;
   private boolean hadCallbacks;
-  private boolean hasRestarted;
-  private boolean hasUndoneSuccess;
-  private boolean restartedAfterTemporaryError;
-  private Reply replyToRestart;
-  private Failure failureOfRestart;
 
   AtomicAttempt(Store store, Events events, Supplier<Transaction> begin, Opening opening) {
     this.store = store;
@@ -38,49 +31,11 @@ final class AtomicAttempt implements AutoCloseable {
     return transaction;
   }
 
-  /**
-   * Without a key, Spring has rolled back before a retry, a fallback or an exception handler runs.
-   * So we roll back too, and claim the key again for whatever they write.
-   */
-  private void restart() {
-    Transaction failed = transaction;
-    hasRestarted = true;
-    hasUndoneSuccess |= failed.hasReturned();
-    restartedAfterTemporaryError = hasTemporaryError();
-    if (failed.wasSuspended()) {
-      events.leftTransaction();
-    }
-    try {
-      if (failed.isDisconnected()) { // during an outage, a new claim would only delay the 503
-        throw new Failure(new SQLException("The connection was lost.", "08006"), true);
-      }
-      replyToRestart = claim();
-      if (replyToRestart.says("run")) {
-        return;
-      }
-    } catch (Failure failure) {
-      failureOfRestart = failure;
-    }
-    // We cannot stop a fallback from running, and its writes would now commit without the key.
-    close();
-    transaction = failed;
-    failed.blockWrites();
-  }
-
-  /** Returns the response if another process has taken the key during a restart. */
-  Optional<Reply> lostKey() throws Failure {
-    if (failureOfRestart != null) {
-      throw failureOfRestart;
-    }
-    return Optional.ofNullable(replyToRestart).filter(reply -> !reply.says("run"));
-  }
-
   private Reply open(Reply.Claim previous) throws Failure {
     try {
       for (int tries = 0; tries <= Attempt.TRIES; tries++) {
         close();
         transaction = begin.get();
-        transaction.onException(this::restart);
         Reply reply = store.on(transaction.connection()).open(opening.members(), previous);
         if (!reply.says("commit_and_again")) { // which comes once, for a new user
           claim = reply.claim();
@@ -96,10 +51,6 @@ final class AtomicAttempt implements AutoCloseable {
 
   /** Whether the handler has met an error that a retry may not meet, even if it has caught it. */
   boolean hasFailedTemporarily() {
-    return restartedAfterTemporaryError || hasTemporaryError();
-  }
-
-  private boolean hasTemporaryError() {
     if (transaction.hasConflict()) {
       return true;
     }
@@ -136,31 +87,12 @@ final class AtomicAttempt implements AutoCloseable {
 
   private boolean closeKey(Outcome outcome) throws Failure {
     hadCallbacks = transaction.hasCallbacks();
-    if (outcome.status() < 400 && hasUndoneSuccess) {
-      throw new Failure("A second call of a handler has failed, which has undone the first call.");
-    }
-    if (outcome.status() < 400 && onlyReportsException(outcome)) {
-      closed = Reply.UNCHANGED;
-      return false;
-    }
     Map<String, Object> members = outcome.members();
     members.remove("incomplete");
     members.put("undone", outcome.status() >= 400);
     members.put("has_effect", hadCallbacks || transaction.wasSuspended());
     closed = store.on(transaction.connection()).close(claim, members, outcome.body());
     return closed.says("commit");
-  }
-
-  /**
-   * Some applications report an exception with a 200, a page or a redirect, and the retry has to
-   * run. A fallback differs in that it writes, or says that it has accepted the work.
-   */
-  private boolean onlyReportsException(Outcome outcome) throws Failure {
-    return hasRestarted
-        && !outcome.confirmsWork()
-        && !transaction.hasReturned()
-        && !hadCallbacks
-        && !store.on(transaction.connection()).mayHaveWritten();
   }
 
   /** Asks on another connection whether a COMMIT without a reply has succeeded. */

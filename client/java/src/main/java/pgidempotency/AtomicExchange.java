@@ -9,7 +9,7 @@ import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import jakarta.servlet.http.HttpServletResponseWrapper;
 import java.io.IOException;
-import java.util.Optional;
+import java.sql.SQLException;
 import java.util.function.Supplier;
 import pgidempotency.Event.Kind;
 import pgidempotency.internal.Transaction;
@@ -67,7 +67,7 @@ final class AtomicExchange {
     }
     DerivedKey.attach(request, opened.claim());
     events.report(Kind.STARTED, 0, "");
-    run(attempt, chain);
+    run(attempt.transaction(), chain);
 
     Reply closed = end(attempt);
     if (!closed.says("commit") && closed.status() != 0) {
@@ -81,7 +81,7 @@ final class AtomicExchange {
     return closed;
   }
 
-  private void run(AtomicAttempt attempt, FilterChain chain)
+  private void run(Transaction transaction, FilterChain chain)
       throws Failure, IOException, ServletException {
     try {
       chain.doFilter(
@@ -91,8 +91,8 @@ final class AtomicExchange {
       if (failure.isTemporary()) {
         throw failure;
       }
-      if (attempt.lostKey().isPresent()) {
-        return;
+      if (transaction.isDisconnected()) { // the pool's error for that has no SQLSTATE
+        throw new Failure(new SQLException("The connection was lost.", "08006", exception), true);
       }
       if (Failure.causesOf(exception).stream().noneMatch(Form.Malformed.class::isInstance)) {
         events.report(Kind.NOT_STORED, 500, "");
@@ -100,7 +100,7 @@ final class AtomicExchange {
       }
       response.sendError(400); // as the container does for a form that it cannot parse
     } finally {
-      if (attempt.transaction().wasSuspended()) {
+      if (transaction.wasSuspended()) {
         events.leftTransaction();
       }
     }
@@ -115,18 +115,14 @@ final class AtomicExchange {
     if (outcome.status() >= 500 || outcome.isTemporary()) {
       return Reply.UNCHANGED;
     }
-    Optional<Reply> lostKey = attempt.lostKey();
-    if (lostKey.isPresent()) {
-      return lostKey.get();
-    }
     if (outcome.status() >= 400) {
       return attempt.hasFailedTemporarily() ? Reply.UNCHANGED : attempt.storeError(outcome);
     }
-    if (attempt.transaction().exception() != null && !outcome.confirmsWork()) {
-      return Reply.UNCHANGED; // no restart was possible, and the response reports the exception
-    }
-    if (attempt.transaction().hasUsedOrmLate()) {
-      events.usedOrmLate();
+    if (attempt.transaction().exception() != null) {
+      if (outcome.status() < 300) {
+        events.succeededAfterException();
+      }
+      return Reply.UNCHANGED; // the application reports the exception with a page or a redirect
     }
     return attempt.commit(outcome);
   }

@@ -59,8 +59,8 @@ final class Events {
     log.leftTransaction(action);
   }
 
-  void usedOrmLate() {
-    log.usedOrmLate(action);
+  void succeededAfterException() {
+    log.succeededAfterException(action);
   }
 
   void closeFailed(Failure failure) {

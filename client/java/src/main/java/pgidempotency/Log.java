@@ -45,11 +45,12 @@ final class Log {
         "A retry after a failure repeats that work.");
   }
 
-  void usedOrmLate(String action) {
+  void succeededAfterException(String action) {
     warnOnce(
         action,
-        "uses JPA after its handler has returned, so a key saves every later change to an entity.",
-        "If you change an entity only for the response, change a copy instead.");
+        "sends a success after its handler has thrown, but with a key the whole transaction is"
+            + " rolled back, including what a fallback or an exception handler has written.",
+        "If such code writes, remove @IdempotentTransaction from this route.");
   }
 
   private static String idsOf(Reply.Claim claim, Sender sender) {

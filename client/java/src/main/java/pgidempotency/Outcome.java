@@ -14,11 +14,6 @@ record Outcome(
     }
   }
 
-  /** Unlike a 200, which can wrap an error, these statuses say that something was done. */
-  boolean confirmsWork() {
-    return status == 201 || status == 202;
-  }
-
   Map<String, Object> members() {
     var members = new HashMap<String, Object>();
     members.put("status", status);

@@ -61,12 +61,6 @@ final class Store {
     query(Patience.READ, "SELECT 1", row -> true);
   }
 
-  /** Whether the transaction may have written more than its key. */
-  boolean mayHaveWritten() throws Failure {
-    String sql = "SELECT %1$s.idempotency_may_have_written($name$%1$s.idempotency_keys$name$)";
-    return call(Patience.READ, sql, row -> row.getBoolean(1));
-  }
-
   Reply open(Map<String, Object> request) throws Failure {
     return open(request, null);
   }

@@ -20,25 +20,8 @@ public interface Transaction extends AutoCloseable {
   /** {@return whether that exception is a conflict, such as a failed optimistic lock} */
   boolean hasConflict();
 
-  /** {@return whether the handler has returned a success in this transaction} */
-  boolean hasReturned();
-
-  /** {@return whether the application has used its ORM after the handler had returned} */
-  boolean hasUsedOrmLate();
-
   /** {@return whether the connection has been closed} */
   boolean isDisconnected();
-
-  /**
-   * Sets what the framework calls when an exception has left the handler, before any retry,
-   * fallback or exception handler runs.
-   *
-   * @param restart ends this transaction
-   */
-  void onException(Runnable restart);
-
-  /** Keeps this thread from writing until {@link #close}. The transaction must have ended. */
-  void blockWrites();
 
   /** {@return whether the handler has suspended the transaction to work outside of it} */
   boolean wasSuspended();

@@ -1,7 +1,6 @@
 package pgidempotency.spring;
 
 import java.sql.Connection;
-import java.util.Set;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.beans.factory.ObjectProvider;
@@ -12,48 +11,17 @@ import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
-import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.ErrorResponse;
 import org.springframework.web.context.request.RequestContextHolder;
 import org.springframework.web.context.request.ServletRequestAttributes;
 
 /** Makes an annotated handler behave alike with and without a key, so that any test sees a trap. */
 final class AtomicAdvice {
-  private static final Set<String> SCOPES =
-      Set.of(TransactionTemplate.class.getName(), TransactionAspectSupport.class.getName());
-
   private final ThreadLocal<Boolean> isInHandler = ThreadLocal.withInitial(() -> false);
   private final ObjectProvider<DataSource> pools;
 
   AtomicAdvice(ObjectProvider<DataSource> pools) {
     this.pools = pools;
-  }
-
-  /** Runs just outside of Spring's interceptor, where the transaction ends if there is no key. */
-  Object runTransaction(MethodInvocation call) throws Throwable {
-    SpringTransaction keyed = isInHandler.get() ? null : SpringTransaction.current();
-    if (keyed == null) {
-      return call.proceed();
-    }
-    if (isInCallersTransaction()) { // whose rollback would fail if we had replaced it
-      Object result = call.proceed();
-      keyed.flushUnlessFailed();
-      return result;
-    }
-    try {
-      Object result = call.proceed();
-      keyed.noteReturn();
-      return result;
-    } catch (Throwable exception) {
-      keyed.restartAfter(exception);
-      throw exception;
-    }
-  }
-
-  /** Whether outer advice has joined the transaction. Spring keeps no record of a template. */
-  private static boolean isInCallersTransaction() {
-    return StackWalker.getInstance()
-        .walk(frames -> frames.anyMatch(frame -> SCOPES.contains(frame.getClassName())));
   }
 
   Object runHandler(MethodInvocation call) throws Throwable {
@@ -71,6 +39,9 @@ final class AtomicAdvice {
         TransactionSynchronizationManager.registerSynchronization(new AbortCheck(jdbc()));
       } else {
         keyed.noteException(null); // after a retry by an aspect, the response is a real success
+        // Without a key, Spring commits here. So the response has to show an entity's new version,
+        // and a violated constraint has to reach the application's exception handler.
+        status.flush();
       }
       return result;
     } catch (Throwable exception) {

@@ -81,11 +81,9 @@ final class AtomicMethods implements BeanPostProcessor {
             OuterAdvice.warnAbout(outer, method, type);
           },
           method -> isAnnotated(method, type));
-      advise(proxy, outer.size(), AtomicMethods::isAnnotated, advice::runTransaction);
-      advise(proxy, proxy.getAdvisorCount(), AtomicMethods::isAnnotated, advice::runHandler);
+      advise(proxy, AtomicMethods::isAnnotated, advice::runHandler);
       advise(
           proxy,
-          proxy.getAdvisorCount(),
           this::hasIsolation,
           call ->
               advice.runService(call, definitionOf(call.getMethod(), type).getIsolationLevel()));
@@ -100,10 +98,7 @@ final class AtomicMethods implements BeanPostProcessor {
   }
 
   private static void advise(
-      Advised proxy,
-      int place,
-      BiPredicate<Method, Class<?>> methods,
-      MethodInterceptor interceptor) {
+      Advised proxy, BiPredicate<Method, Class<?>> methods, MethodInterceptor interceptor) {
     @SuppressWarnings("serial")
     var advisor =
         new StaticMethodMatcherPointcutAdvisor(interceptor) {
@@ -113,7 +108,7 @@ final class AtomicMethods implements BeanPostProcessor {
           }
         };
     if (AopUtils.canApply(advisor.getPointcut(), AopUtils.getTargetClass(proxy))) {
-      proxy.addAdvisor(place, advisor);
+      proxy.addAdvisor(advisor);
     }
   }
 

@@ -21,15 +21,12 @@ import org.springframework.transaction.annotation.Transactional;
  *
  * <p>With a key, the commit comes after Spring MVC has made the response. The README lists what
  * that changes. Hibernate checks {@code OPTIMISTIC_FORCE_INCREMENT} only at the commit, so the
- * response has the old version, and a conflict causes a 503. If you use JPA after the method has
- * returned, such as for an audit row, all changes to entities are saved, and the log warns.
+ * response has the old version, and a conflict causes a 503.
  *
- * <p>After an exception, a retry, a fallback or an exception handler gets a new transaction. Its
- * response is stored if it has written or has the status 201 or 202, but not if it only reports the
- * exception with a 200, a page or a redirect. Advice that retries or falls back needs an {@code
- * Order} that puts it outside of the transaction, and no other advice may begin a transaction
- * around the method. So put {@code Retryable} on this method, because a service cannot retry in a
- * transaction that has failed.
+ * <p>Do not use this annotation on a method that is retried, or whose fallback writes. With a key,
+ * whatever follows an exception runs in the failed transaction: a retry gets a 500, and a fallback
+ * loses its writes although its success is sent. The same happens without a key if the advice runs
+ * inside the transaction, as an aspect without an {@code Order} does.
  *
  * <p>A service that declares a stricter isolation level throws, and the level of a {@code
  * TransactionTemplate} is ignored. If you catch an SQL error or a transactional service's

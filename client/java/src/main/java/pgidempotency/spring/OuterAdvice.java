@@ -32,10 +32,15 @@ final class OuterAdvice {
       String name = nameOf(advisor.getAdvice());
       if (appliesTo(advisor, method, type)
           && !(advisor.getAdvice() instanceof BeforeAdvice)
-          && LIBRARIES.stream().noneMatch(name::startsWith)) {
+          && mayHoldLock(name)) {
         LOGGER.log(Level.WARNING, WARNING.formatted(name, type.getName(), method.getName()));
       }
     }
+  }
+
+  private static boolean mayHoldLock(String name) {
+    return name.contains("Concurrency") // Spring's @ConcurrencyLimit(1) is a lock
+        || LIBRARIES.stream().noneMatch(name::startsWith);
   }
 
   private static boolean appliesTo(Advisor advisor, Method method, Class<?> type) {

@@ -7,8 +7,6 @@ import java.util.HashSet;
 import java.util.concurrent.Callable;
 import javax.sql.DataSource;
 import org.springframework.dao.ConcurrencyFailureException;
-import org.springframework.jdbc.CannotGetJdbcConnectionException;
-import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
@@ -20,19 +18,11 @@ import pgidempotency.internal.Transaction;
 /** The transaction of an annotated handler, begun early so that the filter can claim the key. */
 final class SpringTransaction implements Transaction, TransactionSynchronization {
   private static final System.Logger LOGGER = System.getLogger("pgidempotency");
-  private static final boolean HAS_HIBERNATE =
-      BootFramework.has("org.hibernate.Session")
-          && BootFramework.has("org.springframework.orm.jpa.EntityManagerHolder");
 
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
-  private final DataSource pool;
   private Connection connection;
-  private Runnable restart;
   private Throwable exception;
-  private LateChanges lateChanges; // null before the handler has returned, or without Hibernate
-  private boolean hasReturned;
-  private boolean blocksWrites;
   private boolean wasSuspended;
   private boolean hasOwnTimeout;
   private boolean isCommitting;
@@ -47,7 +37,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
               + " transaction. Remove that transaction for this route.");
     }
     this.manager = manager;
-    this.pool = pool;
     status = manager.getTransaction(definition);
     try {
       if (!TransactionSynchronizationManager.hasResource(pool)) {
@@ -64,9 +53,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   /** Returns null if the filter has not begun this thread's transaction. */
   static SpringTransaction current() {
-    if (!TransactionSynchronizationManager.isSynchronizationActive()) {
-      return null;
-    }
     for (var callback : TransactionSynchronizationManager.getSynchronizations()) {
       if (callback instanceof SpringTransaction transaction) {
         return transaction;
@@ -77,44 +63,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   void noteException(Throwable thrown) {
     exception = thrown;
-  }
-
-  /**
-   * Without a key, Spring commits at this point. So the response has to show an entity's new
-   * version, and a violated constraint has to reach the application's exception handler.
-   */
-  void noteReturn() {
-    if (!status.isRollbackOnly()) {
-      status.flush();
-      hasReturned = true;
-      lateChanges = HAS_HIBERNATE ? new LateChanges() : null;
-    }
-  }
-
-  void flushUnlessFailed() {
-    if (!status.isRollbackOnly()) {
-      status.flush();
-    }
-  }
-
-  void restartAfter(Throwable thrown) {
-    exception = thrown;
-    restart.run();
-  }
-
-  @Override
-  public void onException(Runnable restart) {
-    this.restart = restart;
-  }
-
-  @Override
-  public boolean hasReturned() {
-    return hasReturned;
-  }
-
-  @Override
-  public boolean hasUsedOrmLate() {
-    return lateChanges != null && lateChanges.mayBeIntended();
   }
 
   @Override
@@ -144,12 +92,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   }
 
   @Override
-  public void blockWrites() {
-    TransactionSynchronizationManager.bindResource(pool, new NoConnection());
-    blocksWrites = true;
-  }
-
-  @Override
   public Connection connection() {
     return connection;
   }
@@ -172,9 +114,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   @Override
   public void commitIf(Callable<Boolean> lastStep) {
-    if (lateChanges != null) {
-      lateChanges.refuseUnintended(); // now, because before-commit callbacks may change entities
-    }
     Callable<Boolean> step =
         () -> {
           isCommitting = lastStep.call();
@@ -202,9 +141,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   @Override
   public void close() {
-    if (blocksWrites) {
-      TransactionSynchronizationManager.unbindResourceIfPossible(pool);
-    }
     try {
       if (!status.isCompleted()) {
         manager.rollback(status);
@@ -279,22 +215,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
       if (!mayCommit) {
         throw new Veto();
       }
-    }
-  }
-
-  /** While this is bound to the thread, JdbcTemplate fails, and no transaction can begin. */
-  private static final class NoConnection extends ConnectionHolder {
-    NoConnection() {
-      super(
-          () -> {
-            throw new CannotGetJdbcConnectionException("The request has lost its idempotency key.");
-          });
-    }
-
-    /** Otherwise a transaction manager would replace this with a connection from the pool. */
-    @Override
-    public boolean isSynchronizedWithTransaction() {
-      return false;
     }
   }
 
