@@ -31,7 +31,6 @@ import argparse
 import base64
 import collections
 import contextlib
-import ctypes
 import enum
 import json
 import os
@@ -74,7 +73,7 @@ TRANSACTION_ENDED = b"Z\0\0\0\x05I"
 CALL = b"call"  # takes the place of the protocol's version in the first message
 # Any local user can reach the port, so it does not offer once, which runs a command.
 PORT_METHODS = ["go_silent", "turn_read_only", "require_password", "end_failover", "count"]
-SO_ATTACH_FILTER = 26  # of Linux
+IP_MINTTL = 21  # of Linux
 READ_BYTES = 1 << 16
 LOOK_AGAIN = 0.0003  # seconds until may_reply is asked again
 
@@ -430,9 +429,8 @@ def message_of(kind: bytes, content: bytes) -> bytes:
 
 def drop_all_packets(end: socket.socket) -> None:
     """The other side then gets neither an acknowledgement nor a reset."""
-    return_zero = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))  # a BPF program
-    program = struct.pack("HP", 1, ctypes.addressof(return_zero))
-    end.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
+    above_any_packet = 255  # a packet filter would need root on some kernels
+    end.setsockopt(socket.IPPROTO_IP, IP_MINTTL, above_any_packet)
 
 
 def is_open(end: socket.socket) -> bool:
