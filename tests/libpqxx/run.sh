@@ -51,6 +51,8 @@ migrations/migrate "$installation" dbname=test >/dev/null
 sql test 'GRANT idempotency_app TO service' 'GRANT INSERT ON principals TO service'
 psql --no-psqlrc --quiet --dbname test --file tests/conformance/protocol/setup.sql --file "$here/setup.sql"
 
+hand_over_to_pytest SERVICE="$work/service" PROGRAMS="$programs"
+
 start_protocol_proxy
 proxied="host=127.0.0.1 port=$port user=service dbname=test"
 if [ "$mode" = failover ]; then

@@ -59,6 +59,13 @@ ends_with() { # STATUS PATTERN COMMAND...: the exit status, and a line that matc
   grep -qe "$pattern" "$work/said" || { echo "no line matches: $pattern"; return 1; }
 }
 
+# A script calls this once its services run. If conftest.py has started the script, only the user's tests follow.
+hand_over_to_pytest() { # [NAME=VALUE...]
+  [ -n "${PYTEST_COMMAND:-}" ] || return 0
+  env -u PYTEST_COMMAND "$@" bash -c "$PYTEST_COMMAND" || failed=$?
+  exit 0
+}
+
 # Compares two outputs of psql by what programs rely on. Messages can get other words, and then columns another width.
 same_facts() { diff <(facts "$1") <(facts "$2"); } # EXPECTED-FILE ACTUAL-FILE
 facts() { # FILE

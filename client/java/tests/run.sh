@@ -8,10 +8,9 @@
 # SPRING_BOOT=3.5.16 chooses another version for transaction_test.py.
 . "$(dirname "$0")/../../../tests/support/lib.sh"
 here=client/java/tests
+export JAVA_BUILD=$work/java PYTHONDONTWRITEBYTECODE=1
 
-run_pytest() { # ARGUMENT...
-  JAVA_BUILD=$work/java PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 -m pytest "$@"
-}
+run_pytest() { /usr/bin/python3 -m pytest "$@"; }
 
 run_on_spring_boot() { # SOURCE: Spring reads class files, so java cannot run the source directly
   javac -proc:none -d "$work/classes" -cp "$work/java/boot/*" "$1" &&
@@ -23,6 +22,7 @@ tests/support/packages.sh python3-pytest
 "$apps/java/build.sh" "$work/java"
 "$apps/java/boot/build.sh" "$work/java"
 start_protocol_server test "${INSTALLATION:-extension}"
+hand_over_to_pytest
 if [ "${1:-}" = released ]; then
   test_that 'java: the keys of the filter of 1.6' run_pytest "$here/released_test.py" "${@:2}"
   test_that 'java: the names of 1.7' java -cp "$work/java/*" tests/released/1.7/java/Main.java \

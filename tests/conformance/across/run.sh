@@ -23,6 +23,7 @@ for name in express fastify hono django flask fastapi rails; do
   serve "$name" "${service[@]}"
 done
 
+hand_over_to_pytest
 /usr/bin/python3 -m pytest --verbose tests/conformance/across "$@" ||
   { failed=1 && tail -n 10 "$work"/*.log; }
 for server in "${servers[@]}"; do stop_service "$server"; done

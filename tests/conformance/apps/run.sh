@@ -139,6 +139,7 @@ for name in ${1//,/ }; do
     continue
   fi
   start_service
+  hand_over_to_pytest SERVICE_URL="$url" SERVICE_LOG="$work/server" PYTHONPATH="$PWD/$apps"
   tests/conformance/protocol/check.py "$url" dbname=test --service "${library%_jetty}" --log "$work/server" "${@:2}" |
     sed -E "s/^(not )?ok /&$name: /" || { failed=1 && tail -n 40 "$work/server"; }
   [ $# != 1 ] || test_what_no_client_sees "$name"

@@ -13,10 +13,11 @@ if ! has_citus; then
 fi
 
 start_citus
+export BUILD=$build CITUS_PORTS="${ports[coordinator]} ${ports[worker1]} ${ports[worker2]}"
+hand_over_to_pytest
 . "$here/installation.sh"
 . "$here/server.sh"
-BUILD=$build CITUS_PORTS="${ports[coordinator]} ${ports[worker1]} ${ports[worker2]}" \
-  /usr/bin/python3 -m pytest --verbose -p no:cacheprovider tests/operations/citus || failed=1
+/usr/bin/python3 -m pytest --verbose tests/operations/citus || failed=1
 new_citus_database existing
 CITUS=$(on coordinator existing) "$here/../citus.sh" || failed=1
 

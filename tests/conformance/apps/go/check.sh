@@ -3,6 +3,7 @@
 # Called by tests/run.sh.
 #
 #   check.sh [released]   with the word, it compares with the file of 1.6, after tests/released/unpack.sh
+#   check.sh -run NAME    runs only these tests of the folder behaviour
 . "$(dirname "$0")/../../../support/lib.sh"
 . tests/conformance/apps/go/toolchain.sh
 module=$apps/go
@@ -84,6 +85,10 @@ is_in_a_program() { # LABEL: the tests have these lines of the README, so they a
   [ -n "$shown" ] && [[ $programs == *"$shown"* ]]
 }
 
+test_behaviour() { # [ARGUMENT-OF-GO-TEST...]
+  sql shop "$(<"$module/orders/schema.sql")" && go_test "$module" -tags nomsgpack ./behaviour "$@"
+}
+
 test_package() {
   local label
   test_that 'gofmt' finds_nothing gofmt -l client/go "$module"
@@ -98,8 +103,7 @@ test_package() {
   for label in new pgxpool net-http chi echo gin wrap-server options sql atomic in-tx pgx sqlc gorm; do
     test_that "the README's lines go-$label" is_in_a_program "go-$label"
   done
-  sql shop "$(<"$module/orders/schema.sql")"
-  test_that 'the tests with frameworks and a database' go_test "$module" -tags nomsgpack ./behaviour
+  test_that 'the tests with frameworks and a database' test_behaviour
 }
 
 test_beside_the_release() {
@@ -126,5 +130,6 @@ case ${1:-} in
     test_installation
     ;;
   released) test_beside_the_release ;;
-  *) sed -n '5s/^#   /usage: /p' "$module/check.sh" >&2 && exit 2 ;;
+  -run) test_behaviour "$@" || failed=1 ;;
+  *) sed -n '5,6s/^#   /usage: /p' "$module/check.sh" >&2 && exit 2 ;;
 esac
