@@ -2,7 +2,7 @@
 
 import contextlib
 import subprocess
-import time
+import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -10,6 +10,9 @@ from typing import Any
 import psycopg
 
 import workload
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support"))
+from harness import Wait  # noqa: E402
 
 ROOT = Path(__file__).resolve().parents[2]
 MIGRATE_VERBS = {"extension": "up", "SQL-only": "portable"}
@@ -109,8 +112,9 @@ class Server:
             return False
         (transaction,) = self._postgres.row(TRANSACTION_OF, pid)
         self._postgres.row("SELECT pg_cancel_backend(%s)", pid)
+        wait = Wait("the transaction ends")
         while self._postgres.row(TRANSACTION_OF, pid) == (transaction,):
-            time.sleep(0.001)
+            wait.pause(0.001)
         return True
 
 

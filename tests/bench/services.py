@@ -20,7 +20,6 @@ import statistics
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -30,7 +29,8 @@ import processes
 import workload
 from postgres import ROOT, Database, Server, output_of
 
-sys.path.append(str(ROOT / "tests/conformance/protocol"))
+sys.path += [str(ROOT / "tests/conformance/protocol"), str(ROOT / "tests/support")]
+from harness import Wait  # noqa: E402
 from proxy import Proxy  # noqa: E402
 
 APPS = ROOT / "tests/bench/apps"
@@ -86,10 +86,11 @@ class Service:
     def port(self) -> int:
         """Waits until the service listens."""
         pattern = re.compile(r"listening (?:on|at:) http://127\.0\.0\.1:(\d+)\s", re.IGNORECASE)
+        wait = Wait("the service has started")
         while not (found := pattern.search(self.log.read_text())):
             if self.process.poll() is not None:
                 raise RuntimeError("a service did not start")
-            time.sleep(0.05)
+            wait.pause(0.05)
         return int(found[1])
 
     def connect(self) -> contextlib.closing[load.Connection]:
@@ -118,9 +119,10 @@ class Service:
         count = 0
         with ThreadPoolExecutor() as threads:
             request = threads.submit(self.send, path, has_key)
+            wait = Wait("the response arrives")
             while not request.done():
                 count += server.release_commit()
-                time.sleep(0.001)
+                wait.pause(0.001)
         request.result()
         return count
 

@@ -98,7 +98,7 @@ psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --file client/examples/orders/sch
   --command "INSERT INTO principals SELECT id::uuid FROM regexp_split_to_table('$principals', ',') AS id"
 mkdir "$work/l"
 tests/conformance/protocol/proxy.py "$PGHOST" "$PGPORT" --folder "$work/l" >"$work/proxy" &
-until [ -s "$work/proxy" ]; do sleep 0.05; done
+await_text . "$work/proxy" $! >/dev/null
 database="host=$work/l port=5432 user=postgres dbname=orders"
 case ${1:-} in
   cpp)

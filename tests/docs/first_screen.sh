@@ -33,10 +33,7 @@ start_service() { # [COMMAND]: without one, the last service starts again
   [ $# = 0 ] || service_command=$1
   env --chdir="$terminal/shop" bash -c ". ../state; exec $service_command" >>"$terminal/service" 2>&1 &
   service=$!
-  until curl --silent --output /dev/null "http://127.0.0.1:$port"; do
-    kill -0 "$service" || { cat "$terminal/service" && return 1; }
-    sleep 0.1
-  done
+  await_port "$port" "$service" || { cat "$terminal/service" && return 1; }
 }
 end_service() {
   if kill -0 "${service:-}" 2>/dev/null; then stop_service "$service"; fi

@@ -26,6 +26,7 @@ from postgrest_stand_in import Response, request
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests/support"))
 import manual
+from harness import Wait
 from stock_server import SUPERUSER, Shop, stock_server
 
 RECIPE = (ROOT / "client/examples/recipes/postgrest.sql").read_text()
@@ -91,8 +92,9 @@ def new_key() -> str:
 
 
 def wait_for_blocked(sessions: int) -> None:
+    wait = Wait(f"{sessions} sessions wait for a lock")
     while sql("SELECT count(*) FROM pg_locks WHERE NOT granted") != [(sessions,)]:
-        time.sleep(0.02)
+        wait.pause()
 
 
 class User:

@@ -61,7 +61,7 @@ statement_works() { # STATEMENT
 }
 
 wait_for_service() {
-  until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 "$service" && sleep 0.05 || return 1; done
+  await_port "$port" "$service" || return 1
 }
 # A page sleeps only until pg_cron's next run, which the test moves to the next minute.
 wait_for_cron() {

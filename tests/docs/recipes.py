@@ -24,6 +24,7 @@ from program import Program
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests/support"))
 import manual
+from harness import Wait
 from stock_server import SUPERUSER, Shop, stock_server
 
 IS_CURRENT = not sys.argv[1:]
@@ -93,8 +94,9 @@ def key():
 
 
 def until(condition):
+    wait = Wait(f"the condition in line {condition.__code__.co_firstlineno} holds")
     while not (found := condition()):
-        time.sleep(0.02)
+        wait.pause()
     return found
 
 

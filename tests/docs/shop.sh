@@ -9,7 +9,7 @@ psql --no-psqlrc --quiet --dbname shop --file client/examples/orders/schema.sql 
   --command "INSERT INTO principals VALUES ('00000000-0000-7000-8000-000000000001'), ('00000000-0000-7000-8000-000000000002')"
 "$build/orders_server" --conninfo "$conninfo dbname=shop" --listen 127.0.0.1:0 --demo --shop client/examples/orders/shop.html >"$work/server" &
 server=$!
-until url=$(grep --only-matching 'http://.*' "$work/server"); do kill -0 "$server" && sleep 0.05; done
+url=$(await_text 'http://.*' "$work/server" "$server")
 npm install --silent --no-audit --no-fund --prefix "$work" puppeteer-core
 cp tests/docs/shop.mjs tests/support/browser.mjs "$work"
 node "$work/shop.mjs" "$url" "$work/shop.png" || failed=1

@@ -4,13 +4,13 @@ import os
 import socket
 import subprocess
 import tempfile
-import time
 import urllib.parse
 from collections.abc import Iterator
 from pathlib import Path
 from typing import IO
 
 from check import connect
+from harness import Wait
 from proxy import Proxy
 from trial import Target, expect
 
@@ -55,8 +55,9 @@ def running(
                 url = next(line for line in process.stdout if b"listening on" in line).split()[-1]
                 urls = [urllib.parse.urlsplit(url.decode())]
                 target = Target(urls, database, rival, 30, Path(log.name))
+                wait = Wait("the service accepts connections")
                 while process.poll() is None and not accepts(target.urls[0]):
-                    time.sleep(0.01)
+                    wait.pause(0.01)
                 yield target
             except Exception as error:
                 error.add_note(text_of(log))

@@ -62,7 +62,7 @@ mkfifo "$work/holder"
 session <"$work/holder" >"$work/held" &
 exec 3>"$work/holder"
 echo "BEGIN; SELECT outcome FROM $begin;" >&3
-until grep -q started "$work/held"; do sleep 0.05; done
+await_text started "$work/held" >/dev/null
 calls=$((calls / 4))
 flat wait_that_times_out IK001 "SET lock_timeout = 1; SELECT $begin;"
 exec 3>&-
@@ -96,7 +96,7 @@ test_that "erasing a guest beside 20000 keys: $((after - before)) kB more than b
 psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --file client/examples/orders/schema.sql
 "$build/orders_server" --conninfo "$conninfo" --listen 127.0.0.1:0 >"$work/server" 2>&1 &
 server=$!
-until url=$(grep --only-matching 'http://.*' "$work/server"); do kill -0 "$server" && sleep 0.05; done
+url=$(await_text 'http://.*' "$work/server" "$server")
 send() { # FIRST LAST
   seq -f "%012.0f" "$1" "$2" | awk -v url="$url/api/v1/orders" '{
     print "next\nurl = " url "\ndata = \"{\\\"sku\\\": \\\"A\\\", \\\"quantity\\\": 1}\"\nheader = \"Idempotency-Key: 01890a5d-ac96-7b7c-8f89-" $1 "\""

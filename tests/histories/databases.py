@@ -12,6 +12,7 @@ from typing import Any, Callable, Iterator
 
 import proxy
 import psycopg
+from harness import Wait, wait_until
 
 Outage = tuple[str, Callable[[], None]]  # its name in the summary, and what causes it
 OTHER_SESSIONS = """pg_stat_activity
@@ -32,6 +33,7 @@ class Database(abc.ABC):
 
     def execute(self, *statements: str, conninfo: str = "") -> Any:
         """Waits for the server, runs the statements, and returns the value of the last one."""
+        wait = Wait("the server accepts connections")
         while True:
             try:
                 with psycopg.connect(conninfo or self.conninfo, autocommit=True) as connection:
@@ -39,7 +41,7 @@ class Database(abc.ABC):
                         result = connection.execute(statement)
                     return (result.fetchone() or [None])[0] if result.description else None
             except psycopg.OperationalError:
-                time.sleep(0.05)
+                wait.pause(0.05)
 
     def end_session(self) -> None:
         self.execute(
@@ -56,8 +58,7 @@ class Database(abc.ABC):
         return bool(self.execute(query))
 
     def wait_for_last_commit(self) -> None:
-        while self.may_still_commit():
-            time.sleep(0.05)
+        wait_until(lambda: not self.may_still_commit(), "no session can still commit")
 
     def effects(self) -> dict[str, list[str]]:
         self.wait_for_last_commit()
@@ -84,8 +85,7 @@ class Replicated(Database):
         # From here on, a client hears of a commit only after the standby has it.
         self.execute("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
         synchronous = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'"
-        while self.execute(synchronous) != 1:
-            time.sleep(0.05)
+        wait_until(lambda: self.execute(synchronous) == 1, "the standby is synchronous")
 
     def crash(self) -> None:
         """The server ends all sessions and recovers if one of them is killed."""
@@ -112,11 +112,10 @@ class Replicated(Database):
         old = (self.folder / "db").resolve()
         setting = "default_transaction_read_only"
         self.execute(f"ALTER SYSTEM SET {setting} = on", "SELECT pg_reload_conf()")
-        while self.execute(f"SHOW {setting}") != "on":
-            time.sleep(0.01)
+        wait_until(lambda: self.execute(f"SHOW {setting}") == "on", "the primary is read-only")
         since = self.execute("SELECT now()")
-        while self.execute(f"SELECT count(*) FROM {OTHER_SESSIONS} AND xact_start < '{since}'"):
-            time.sleep(0.01)
+        older = f"SELECT count(*) FROM {OTHER_SESSIONS} AND xact_start < '{since}'"
+        wait_until(lambda: not self.execute(older), "the older transactions have ended")
         self._let_standby_catch_up()
         self._promote_standby()
         self._lead_clients_to_standby()
@@ -128,8 +127,8 @@ class Replicated(Database):
         """Commits wait for the standby in vain, and are then lost. No client may hear of them."""
         self._let_standby_catch_up()
         self._disconnect_standby()
-        while not self.execute(f"SELECT count(*) FROM {OTHER_SESSIONS} AND wait_event = 'SyncRep'"):
-            time.sleep(0.01)
+        waiting = f"SELECT count(*) FROM {OTHER_SESSIONS} AND wait_event = 'SyncRep'"
+        wait_until(lambda: self.execute(waiting), "a commit waits for the standby")
         time.sleep(seconds)
         self._replace_primary()
 
@@ -148,8 +147,8 @@ class Replicated(Database):
 
     def _disconnect_standby(self) -> None:
         self._on_standby("ALTER SYSTEM RESET primary_conninfo", "SELECT pg_reload_conf()")
-        while self.execute("SELECT count(*) FROM pg_stat_replication"):
-            time.sleep(0.01)
+        connected = "SELECT count(*) FROM pg_stat_replication"
+        wait_until(lambda: not self.execute(connected), "the standby is disconnected")
 
     def _replace_primary(self) -> None:
         cluster("stop", str((self.folder / "db").resolve()))
@@ -160,8 +159,7 @@ class Replicated(Database):
     def _let_standby_catch_up(self) -> None:
         self.execute("SELECT pg_switch_wal()")
         caught_up = "SELECT bool_and(replay_lsn >= pg_current_wal_lsn()) FROM pg_stat_replication"
-        while not self.execute(caught_up):
-            time.sleep(0.01)
+        wait_until(lambda: self.execute(caught_up), "the standby has caught up")
 
     def _lead_clients_to_standby(self) -> None:
         link = self.folder / "new"

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 import psycopg
 from handlers import PRINCIPAL
+from harness import Wait
 
 if TYPE_CHECKING:
     from record import Recorder, Response, Send
@@ -72,10 +73,11 @@ class Operator:
             thread.start()
 
     def stop_after_each_case(self) -> None:
+        wait = Wait("the operator has played each case")
         while not all(self.played[name] for name in self.cases):
             if not all(thread.is_alive() for thread in self.threads):
                 sys.exit("the operator has failed")
-            time.sleep(0.02)
+            wait.pause()
         self.is_over.set()
         for thread in self.threads:
             thread.join()

@@ -35,6 +35,7 @@ import psycopg
 from databases import Citus, Database, Replicated
 from handlers import GATE_LOCK, LAST_GATE_LOCK, PRINCIPAL
 from handlers import is_in_steps, script_for, script_with_own_commits
+from harness import Wait
 from judge import RECOVERY_SECONDS, SUCCESSES_IN_A_ROW
 from operators import Operator
 
@@ -145,6 +146,7 @@ class Service:
                 env=os.environ | environment,
                 start_new_session=True,
             )
+        wait = Wait("the service listens")
         while not (
             address := re.search(
                 r"listening (?:on|at:) http://[^ ]*:(\d+)",
@@ -154,7 +156,7 @@ class Service:
         ):
             if self.process.poll() is not None:
                 sys.exit(self.log.read_text(encoding="utf-8"))
-            time.sleep(0.02)
+            wait.pause()
         self.port = int(address[1])
 
     def kill(self) -> None:
@@ -327,6 +329,7 @@ def overtake(recorder: Recorder, database: Database, slow: Service, other: Servi
     with psycopg.connect(database.conninfo, autocommit=True) as gate:
         gate.execute("SELECT pg_advisory_lock(%s)", [GATE_LOCK])
         handler = threading.Thread()
+        wait = Wait("the slow handler is at its gate")
         while not gate.execute(
             "SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = %s AND NOT granted",
             [GATE_LOCK],
@@ -337,9 +340,10 @@ def overtake(recorder: Recorder, database: Database, slow: Service, other: Servi
                     target=recorder.request, args=[slow.send, key, "gate"], daemon=True
                 )
                 handler.start()
-            time.sleep(0.02)
+            wait.pause()
+        wait = Wait("the retry is decided")
         while handler.is_alive() and not is_decided(recorder.request(other.send, key, "")):
-            time.sleep(0.05)
+            wait.pause(0.05)
         if not handler.is_alive():
             sys.exit("the slow handler has ended before a retry was decided")
     handler.join()
@@ -386,10 +390,11 @@ def lose_writes(recorder: Recorder, database: Replicated, service: Service) -> N
         handlers[key].start()
 
     def wait_at(gate: int) -> None:
+        wait = Wait("each handler is at the gate")
         while database.execute(f"{waiting}{gate}") < len(handlers):
             if not all(handler.is_alive() for handler in handlers.values()):
                 sys.exit("a handler has ended before the failover")
-            time.sleep(0.02)
+            wait.pause()
 
     with psycopg.connect(database.conninfo, autocommit=True) as gates:
         gates.execute(f"SELECT pg_advisory_lock({GATE_LOCK}), pg_advisory_lock({LAST_GATE_LOCK})")

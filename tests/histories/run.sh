@@ -7,7 +7,7 @@
 
 histories=$(realpath -m "${HISTORIES:-$work/histories}")
 mkdir -p "$histories"
-export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/vectors PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
+export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/support:tests/vectors PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 
 record() { # WAY [COMMAND...]: on servers of its own
   local folder=$work/$1 conninfo command=("${@:2}") options=() proxy port cluster

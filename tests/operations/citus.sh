@@ -36,5 +36,5 @@ for table in orders tokens notes; do
     --command "ALTER TABLE $table ADD FOREIGN KEY (principal_id) REFERENCES principals (id) ON DELETE CASCADE" >/dev/null
 done
 "$build/orders_server" --conninfo "$conninfo" --listen 127.0.0.1:0 --demo --threads 64 >"$work/output" &
-until grep -q '^listening on ' "$work/output"; do sleep 0.05; done
+await_text '^listening on ' "$work/output" >/dev/null
 CONFORMANCE_URL=$(sed 's/^listening on //' "$work/output") CONFORMANCE_PRINCIPALS=$principals "$build/tests/conformance_tests" || failed=1

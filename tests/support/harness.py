@@ -39,8 +39,19 @@ def running_cluster(*settings: str, stock_port: str = "", **environment: str) ->
         cluster.run("stop")
 
 
+class Wait:
+    """The deadline of a loop that waits for an event. Each round calls pause()."""
+
+    def __init__(self, event: str) -> None:
+        self._failure = f"waited {DEADLINE} seconds in vain until {event}"
+        self._deadline = time.monotonic() + DEADLINE
+
+    def pause(self, seconds: float = 0.02) -> None:
+        assert time.monotonic() < self._deadline, self._failure
+        time.sleep(seconds)
+
+
 def wait_until(condition: Callable[[], object], event: str) -> None:
-    deadline = time.monotonic() + DEADLINE
+    wait = Wait(event)
     while not condition():
-        assert time.monotonic() < deadline, f"waited {DEADLINE} seconds in vain until {event}"
-        time.sleep(0.02)
+        wait.pause()

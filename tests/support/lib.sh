@@ -109,10 +109,7 @@ start_http_server() { # COMMAND...: sets $server and $url
   server=$!
   set +m
   # The line that says where it listens is the event to wait for.
-  until url=$(grep -m 1 -oiE 'listening (on|at:) http://[^ ]+' "$work/server"); do
-    kill -0 "$server" || { cat "$work/server" && exit 1; }
-    sleep 0.05
-  done
+  url=$(await_text 'listening (on|at:) http://[^ ]+' "$work/server" "$server") || exit 1
   url=${url##* }
 }
 # Puma on Ruby 3.3 can deadlock in a graceful stop, while it closes its own pipes.
@@ -156,7 +153,7 @@ start_protocol_proxy() {
   esac
   : >"$work/proxy"
   tests/conformance/protocol/proxy.py "${target[@]}" >"$work/proxy" &
-  until port=$(grep -oE '[0-9]+$' "$work/proxy"); do kill -0 $! && sleep 0.05; done
+  port=$(await_text '[0-9]+$' "$work/proxy" $!)
 }
 # A server with that proxy, and a database for the conformance program, which the role "service" can use.
 start_protocol_server() { # DATABASE extension|portable
@@ -205,12 +202,34 @@ install_node_services() {
   mkdir -p "$package"
   tar -xf "$work/$archive" -C "$package" --strip-components=1
 }
-# Waits for an event, long enough for a very slow machine.
+
+deadline_seconds=300 # of each wait, enough for a very slow machine
+# Waits until a pattern appears in a file, and prints the match. It gives up early if the writing process has ended.
+await_text() { # PATTERN FILE [PID]
+  local begin=$SECONDS
+  until grep -s -m 1 -oiE "$1" "$2"; do
+    if ((SECONDS - begin >= deadline_seconds)) || ! kill -0 "${3:-$$}"; then
+      echo "waited $((SECONDS - begin)) seconds in vain for '$1' in $2:" | cat - "$2" >&2
+      return 1
+    fi
+    sleep 0.05
+  done
+}
+await_port() { # PORT PID: of an HTTP server
+  local begin=$SECONDS
+  until curl --silent --output /dev/null "http://127.0.0.1:$1"; do
+    if ((SECONDS - begin >= deadline_seconds)) || ! kill -0 "$2"; then
+      echo "waited $((SECONDS - begin)) seconds in vain for a server on port $1" >&2
+      return 1
+    fi
+    sleep 0.05
+  done
+}
 becomes() { # EXPECTED DATABASE-OR-CONNINFO STATEMENT...
-  local seconds=300 begin=$SECONDS
+  local begin=$SECONDS
   until is "$@" >"$work/latest"; do
-    if ((SECONDS - begin >= seconds)); then
-      echo "waited $seconds seconds in vain for: ${*:3}" | cat - "$work/latest" >&2
+    if ((SECONDS - begin >= deadline_seconds)); then
+      echo "waited $deadline_seconds seconds in vain for: ${*:3}" | cat - "$work/latest" >&2
       return 1
     fi
     sleep 0.05

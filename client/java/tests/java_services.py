@@ -3,13 +3,13 @@ import contextlib
 import os
 import re
 import subprocess
-import time
 import urllib.parse
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from check import connect
+from harness import Wait
 from proxy import Proxy
 from trial import Target, Trial
 
@@ -47,10 +47,11 @@ def running(
             [*JAVA, *arguments], stdout=out, stderr=out, env=os.environ | environment
         )
     try:
+        wait = Wait("the service listens")
         while not (listening := re.search(LISTENING, log.read_text(errors="replace"))):
             if process.poll() is not None:
                 raise ChildProcessError(log.read_text(errors="replace"))
-            time.sleep(0.05)
+            wait.pause(0.05)
         yield process, int(listening[1])
     finally:
         process.kill()

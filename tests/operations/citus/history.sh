@@ -3,7 +3,7 @@
 # Called by run.sh. HISTORIES_SECONDS=N is how long each history takes at least.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/citus/cluster.sh
-export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol
+export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/support
 principal=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa # as in tests/histories/handlers.py
 
 new_shop() { # DATABASE COLUMN: with orders that are distributed by this column

@@ -60,10 +60,11 @@ add_key() { # MADE LIFE: times from the beginning of this test
 began=$(date +%s)
 key_at() { echo "rpad(lpad(to_hex(($began + extract(epoch FROM interval '$1'))::bigint * 1000), 12, '0'), 32, '0')::uuid"; }
 keys_are_the_same() { # or the subscriber has stopped
-  local keys='SELECT key, expires_at FROM idempotency_keys ORDER BY key' position
+  local keys='SELECT key, expires_at FROM idempotency_keys ORDER BY key' position begin=$SECONDS
   position=$(sql "$publisher" 'SELECT pg_current_wal_lsn()')
   until is t "$publisher" "SELECT replay_lsn >= '$position' FROM pg_stat_replication WHERE application_name = 'parted'" >/dev/null; do
     is 0 "$subscriber" "SELECT apply_error_count FROM pg_stat_subscription_stats WHERE subname = 'parted'" || return 1
+    ((SECONDS - begin < deadline_seconds)) || { echo 'waited in vain for the subscriber to catch up' && return 1; }
     sleep 0.05
   done
   is "$(sql "$publisher dbname=parted" "$keys")" "$subscriber dbname=parted" "$keys"

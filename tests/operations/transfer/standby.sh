@@ -13,7 +13,7 @@ open_session() { # NAME CONNINFO: sets $session, the descriptor
 transaction_of() { # NUMBER NAME: begin and effect
   printf '%s;\n' BEGIN "$(begin "$1")" "$(effect "$1")" >&"$session"
   echo "\\echo begun" >&"$session"
-  until grep -q begun "$work/$2.out"; do sleep 0.05; done
+  await_text begun "$work/$2.out" >/dev/null
 }
 in_progress() { # CONNINFO NUMBER
   refuses 'ERROR:  IK001' "$1" "SET lock_timeout = '10ms'" "$(begin "$2")"

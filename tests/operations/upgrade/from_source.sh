@@ -46,7 +46,7 @@ open_pooled_session() { # DATABASE
 in_pooled_session() { # DATABASE SQL: prints what the session answers
   local mark=$SRANDOM
   echo "SELECT 'from $mark'; $2; SELECT 'to $mark';" >&"${pooled[$1]}"
-  until grep -qsx "to $mark" "$work/pooled-$1"; do sleep 0.05; done
+  await_text "^to $mark\$" "$work/pooled-$1" >/dev/null
   sed "0,/^from $mark$/d; /^to $mark$/d" "$work/pooled-$1"
 }
 pooled_session_says() { diff <(echo "$1") <(in_pooled_session "$2" "$3"); } # EXPECTED DATABASE SQL
