@@ -19,7 +19,7 @@ database_from() { # FOLDER: makes the database shop from the one schema.sql belo
 replays() { # COMMAND...: a service on $port
   local request=(-i --silent -H 'Authorization: Bearer secret' -H 'Idempotency-Key: 01890a5d-ac96-7b7c-8f89-37c3d0a6c001' --json '{"sku":"A-1","quantity":2}')
   "$@" &
-  until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 $! || return 1; done
+  await_port "$port" $! || return 1
   curl "${request[@]}" "http://127.0.0.1:$port/orders" && curl "${request[@]}" "http://127.0.0.1:$port/orders" | tee "$work/retry"
   stop_service $! # the next service takes its port
   grep -qi '^Idempotent-Replay: true' "$work/retry" && is 1 shop 'SELECT count(*) FROM orders'
