@@ -11,8 +11,7 @@ ROOT = Path(__file__).parents[2]
 
 @pytest.mark.parametrize("command", manual.example("one-test-middleware").splitlines())
 def test_command_runs_a_test(command: str) -> None:
-    script = f". tests/conformance/apps/go/toolchain.sh && {command}"
-    result = subprocess.run(["bash", "-c", script], cwd=ROOT, capture_output=True, text=True)
+    result = subprocess.run(["bash", "-c", command], cwd=ROOT, capture_output=True, text=True)
     assert result.returncode == 0, result.stdout + result.stderr
     assert re.search(r"^ok | 1 passed", result.stdout, re.MULTILINE)
     assert "no tests to run" not in result.stdout

@@ -82,7 +82,7 @@ done
 # The console block of a page, with a program that listens at $port.
 hello() { # CONSOLE-FILE COMMAND...
   "${@:2}" &
-  until curl --silent --output /dev/null "http://127.0.0.1:$port"; do kill -0 $! || return 1; done
+  await_port "$port" $! || return 1
   sed -n "s/8080/$port/; /hello/d; s/^\\$ //p" "$1" >"$work/console.sh"
   bash -euo pipefail "$work/console.sh" >"$work/console" || return 1
   stop_service $! # the next program takes its port

@@ -181,7 +181,7 @@ SQL
 clients=$!
 keys_grow() {
   local enough=$(($(sql "$database" 'SELECT count(*) FROM idempotency_keys') + 100))
-  until is t "$database" "SELECT count(*) > $enough FROM idempotency_keys"; do kill -0 "$clients" || return 1; done
+  becomes t "$database" "SELECT count(*) > $enough FROM idempotency_keys"
 }
 replace_functions() {
   local installation

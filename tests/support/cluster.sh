@@ -61,11 +61,15 @@ copy_works() {
 
 # Makes the extension visible to the new server alone. Sets $bin, and adds to $options.
 install_extension() {
-  local pg_config=${PG_CONFIG:-pg_config} extension share library module
+  local pg_config=${PG_CONFIG:-pg_config} extension share library module headers
   extension=$(dirname "$0")/../../extension
   bin=$("$pg_config" --bindir) share=$("$pg_config" --sharedir) library=$("$pg_config" --pkglibdir)
   mirror_installation
-  make -s -C "$extension" PG_CONFIG="$pg_config" DESTDIR="$dir/root" install >/dev/null
+  # An edited file is compiled again, perhaps with the headers that make has unpacked. A relative path starts in extension/.
+  headers=${BUILD:-build}/server-headers
+  [[ $headers == /* ]] || headers=../$headers
+  CPLUS_INCLUDE_PATH=$headers${CPLUS_INCLUDE_PATH:+:$CPLUS_INCLUDE_PATH} \
+    make -s -C "$extension" PG_CONFIG="$pg_config" DESTDIR="$dir/root" install >/dev/null
   module=$(basename "$dir/root$library"/pg_idempotency.*)
   if copy_works; then
     bin=$dir/root$bin

@@ -62,7 +62,7 @@ ends_with() { # STATUS PATTERN COMMAND...: the exit status, and a line that matc
 # A script calls this once its services run. If conftest.py has started the script, only the user's tests follow.
 hand_over_to_pytest() { # [NAME=VALUE...]
   [ -n "${PYTEST_COMMAND:-}" ] || return 0
-  env -u PYTEST_COMMAND "$@" bash -c "$PYTEST_COMMAND" || failed=$?
+  env PYTEST_COMMAND= "$@" bash -c "$PYTEST_COMMAND" || failed=$?
   exit 0
 }
 
