@@ -161,6 +161,18 @@ def test_only_the_service_of_another_database_is_locked_out() -> None:
         psql("SELECT", "blog_app")
 
 
+def test_no_remedy_lets_the_services_of_another_database_back_in() -> None:
+    in_postgres("CREATE DATABASE blog")
+    install("portable", "shop_owner")  # whose service logs in as the owner
+    install("up", database="blog")
+    psql("CREATE TABLE posts (); GRANT ALL ON posts TO blog_app, shop_app", database="blog")
+    follow_warning("grants", "can read the responses here: blog_app, shop_app")
+    assert problems("grants") == []
+
+    psql("CREATE TABLE orders (); GRANT ALL ON orders TO shop_app")
+    follow_warning("grants", "shop_app is a member of idempotency_app, but may not connect")
+
+
 def test_remedies_for_two_databases_name_a_login_of_unknown_use_and_keep_it() -> None:
     in_postgres("CREATE DATABASE blog")
     for name in ("shop", "blog"):
