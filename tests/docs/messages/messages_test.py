@@ -233,7 +233,7 @@ def test_support_finds_a_message(first: Consumer, database: Database) -> None:
     with database.transaction(force_rollback=True):
         database.execute("CREATE ROLE support")
         database.execute("GRANT EXECUTE ON FUNCTION idempotency_lookup, idempotency_key TO support")
-        database.execute("SET LOCAL ROLE support")
+        database.execute("SET LOCAL ROLE support; SET LOCAL search_path TO DEFAULT")
         assert database.execute(lookup).fetchall() == []
         assert first.deliver(b"acme/evt_1") == "ran"
         assert database.execute(lookup).rowcount == 1
