@@ -7273,6 +7273,8 @@ DECLARE
     SELECT conname
     FROM pg_constraint
     WHERE contypid = to_regtype(home || '.idempotency_installed_version'));
+  owner regrole := (
+    SELECT typowner FROM pg_type WHERE oid = to_regtype(home || '.idempotency_begin_result'));
   is_current boolean;
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
@@ -7309,6 +7311,15 @@ BEGIN
         'migrations/migrate up CONNINFO, and migrations/migrate up CONNINFO migrations/citus. '
         'The folder migrations is in the sources of pg_idempotency, and in /usr/share/idempotency '
         'with idempotency-tools.';
+  END IF;
+
+  -- We only warn, because deployments that trust the owner have always updated like this.
+  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean
+    AND (SELECT NOT bool_or(pg_has_role(owner, oid, 'MEMBER')) FROM pg_roles WHERE rolsuper)
+  THEN
+    RAISE WARNING 'the role % could get its own code run by a superuser', owner USING
+      DETAIL = 'It owns the SQL-only installation, whose functions this update calls.',
+      HINT = format('Connect as %s for future updates.', owner);
   END IF;
 
   IF installed <> wanted THEN

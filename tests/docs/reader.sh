@@ -120,6 +120,7 @@ paste_sentence() { # NAME CODE
     # cron_test.py follows the security notice, on an installation in public.
     *cron.unschedule\(jobid* | 'CALL public.'*) ;;
     'make '[a-z]*) test_that "$1" type_command "$2" ;;
+    'migrations/migrate '*user=shop_owner*) [ "$installer" != shop_owner ] || test_that "$1" type_command "$2" ;;
     'migrations/migrate '*dbname=shop*) test_that "$1" type_command "$2" ;;
     'GRANT idempotency_app TO '[a-z]*) test_that "$1" statement_works "$2" ;;
     'SELECT '*\(* | 'SELECT '*' FROM '* | 'CALL '[a-z]* | 'VACUUM '[a-z]* | 'REINDEX '[A-Z]* | 'ALTER '[A-Z]*' '[a-z]*)

@@ -329,7 +329,7 @@ def test_installing_again_repairs_a_restore_with_hardened_defaults(
     shop.shell("shop_owner", "pg_restore --dbname shop shop.dump")
     assert hello.order(shop) == "500"
     assert "idempotency_app lacks EXECUTE" in shop.shell(SUPERUSER, DOCTOR, status=2)
-    shop.shell("shop_owner", example("cpp-check"))
+    assert "superuser" not in shop.shell(SUPERUSER, example("sql-only-check"))
     assert_that_each_role_can_work(shop, hello)
 
 

@@ -101,6 +101,15 @@ def test_installation_of_the_owner_gets_no_warning(database: Database) -> None:
     assert "WARNING" not in migrate(database, "extension")
 
 
+def test_superuser_who_updates_the_owners_functions_gets_a_warning(database: Database) -> None:
+    migrate(database, "portable", user=database.name)
+    assert migrate(database, "up").count(WARNING) == 1
+    assert f"Connect as {database.name}" in psql(
+        database, run("migrations/migrate", "script").decode()
+    )
+    assert "WARNING" not in migrate(database, "up", user=database.name)
+
+
 def test_database_of_a_superuser_gets_no_warning(database: Database) -> None:
     psql(database, f"ALTER DATABASE {database.name} OWNER TO postgres")
     assert "WARNING" not in migrate(database, "up")
