@@ -1,6 +1,7 @@
 'use strict';
 // The option claimEarly of idempotentRoutes(). We cannot know which handler of an Express route
 // authenticates, so a checkpoint before each handler claims the key if the user is known by then.
+const { isDeepStrictEqual } = require('node:util');
 const { carriesKey, isProtected, isWrite, rulesOf } = require('../exchange.js');
 const { hasStream, keepReadable } = require('../http/body.js');
 const { principalOf, textOfId } = require('../key.js');
@@ -11,6 +12,7 @@ const { andThen } = require('../waiting.js');
 /** @typedef {import('../exchange.js').Exchange} Exchange */
 /** @typedef {import('../exchange.js').Shared} Shared */
 /** @typedef {import('../http/messages.js').ExpressRequest} Request */
+/** @typedef {import('../index.js').Rules} Rules */
 /** @typedef {import('../express.js').Middleware} Middleware */
 
 // Matches what an id such as `user-${req.user?.id}` contains before the authentication.
@@ -43,6 +45,9 @@ const WAITED_FOR_BODY =
   'claimed its key late, because the function routes reads the body, which was not parsed yet. A ' +
   'retry runs the earlier handlers again, and they may write twice. Parse the body before them, ' +
   'or let that function read only the bodies that it needs.';
+const OTHER_RULES =
+  'claimed its key before the body was parsed, but the function routes returns other rules for ' +
+  `that body. Only oneTimeSecret can apply that late, and exclude acts like it. ${ADD_MIDDLEWARE}`;
 const OTHER_OWNER =
   'changed its user or tenant after claimEarly had claimed the key, so one user could get the ' +
   "response of another. Replace claimEarly with protection.middleware after each route's body " +
@@ -58,6 +63,8 @@ const claims = new WeakMap();
 const seenAnonymous = new WeakSet();
 /** @type {WeakMap<Request, number>} How many handlers ran while the claim waited for the body. */
 const waitsForBody = new WeakMap();
+/** @type {WeakMap<Request, Rules>} What routes() returned after it missed the body. */
+const rulesWithoutBody = new WeakMap();
 /** @type {WeakMap<Request, string[]>} The options that have used the pool. */
 const queryingOptions = new WeakMap();
 
@@ -121,7 +128,11 @@ function rememberClaim(shared, exchange, [request, response]) {
     const whileReadable = keepReadable(request);
     // A query of principal() must neither wait for a second connection nor mark the key.
     const hasChanged = scope.run(undefined, () =>
-      current.run(transaction, () => hasOtherOwner(shared, request, identity, trusted)),
+      current.run(transaction, () =>
+        andThen(reviseRules(shared, exchange, request), () =>
+          hasOtherOwner(shared, request, identity, trusted),
+        ),
+      ),
     );
     const proceed = (/** @type {boolean} */ mustFail) =>
       underClaim(() => (mustFail ? next(exchange.fail(OTHER_OWNER)) : whileReadable(call)));
@@ -162,13 +173,12 @@ async function isKnown(shared, request, option) {
 }
 
 /**
- * Whether the function in the option routes reads a body that is not parsed yet. We find out with a
- * trial call, whose result and errors do not count.
+ * Makes a trial call of the function in the option routes. Its answer is not kept.
  * @param {Shared} shared
  * @param {Request} request
+ * @returns {Promise<{ rules?: Rules, readsBody: boolean }>} without rules if the function throws
  */
-async function rulesLackBody(shared, request) {
-  if (!shared.hasRuleFunction || !hasStream(request)) return false;
+async function tryRules(shared, request) {
   let readsBody = false;
   const watched = new Proxy(request, {
     get(target, name) {
@@ -176,8 +186,25 @@ async function rulesLackBody(shared, request) {
       return Reflect.get(target, name);
     },
   });
-  await Promise.allSettled([shared.rulesFor(watched)]);
-  return readsBody;
+  const rules = await Promise.resolve(shared.rulesFor(watched)).catch(() => undefined);
+  return { rules, readsBody };
+}
+
+/**
+ * If the key was claimed with rules that lacked the body, asks for them again once it is parsed.
+ * It is too late for most rules, but we can still keep the response out of the database.
+ * @param {Shared} shared
+ * @param {Exchange} exchange
+ * @param {Request} request
+ */
+function reviseRules(shared, exchange, request) {
+  const early = rulesWithoutBody.get(request);
+  if (!early || hasStream(request)) return undefined;
+  return tryRules(shared, request).then(({ rules = early }) => {
+    if (rules.oneTimeSecret || rules.exclude) request.idempotency?.oneTimeSecret();
+    const applied = rules.oneTimeSecret ? { ...early, oneTimeSecret: true } : early;
+    if (!isDeepStrictEqual(rules, applied)) exchange.warn(OTHER_RULES);
+  });
 }
 
 /**
@@ -194,7 +221,14 @@ async function canClaim(shared, request) {
     return false;
   }
   if (shared.hasTenants && !(await isKnown(shared, request, 'tenant'))) return false;
-  if (!(await rulesLackBody(shared, request))) return true;
+  if (!shared.hasRuleFunction || !hasStream(request)) return true;
+  const { rules, readsBody } = await tryRules(shared, request);
+  if (!readsBody) return true;
+  // A handler before the parser may write, so we wait only if a claim is impossible now.
+  if (rules && !rules.exclude) {
+    rulesWithoutBody.set(request, rules);
+    return true;
+  }
   waitsForBody.set(request, (waitsForBody.get(request) ?? 0) + 1);
   return false;
 }
