@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 )
@@ -84,7 +85,6 @@ func (t *transaction) runCall(ctx context.Context, work func(tx any) error) (err
 	}
 
 	t.runningCall.Store(int64(t.calls))
-	t.watchdog.allow(patienceDuringCall)
 	hasReturned := false
 	defer func() {
 		t.runningCall.Store(0)
@@ -93,7 +93,6 @@ func (t *transaction) runCall(ctx context.Context, work func(tx any) error) (err
 		} else {
 			t.watchdog.noteProgress() // a loop that repeats a failing call makes none
 		}
-		t.watchdog.allow(patienceBetweenCalls)
 	}()
 	err = work(t.session.tx)
 	hasReturned = true
@@ -105,13 +104,14 @@ func (t *transaction) runCall(ctx context.Context, work func(tx any) error) (err
 
 // undoCall also notes the cause, because a response to a temporary error must not be stored.
 func (t *transaction) undoCall(cause error) {
+	// The handler may do without one call, but a loop of retries would never get a new snapshot.
+	if hasState(cause, "40001") && slices.Contains(t.sqlStates, "40001") {
+		t.doom(cause)
+	}
 	if state := sqlStateOf(cause); state != "" {
 		t.sqlStates, t.lastError = append(t.sqlStates, state), cause
 	} else if errors.Is(cause, context.DeadlineExceeded) || errors.Is(cause, context.Canceled) {
 		t.sqlStates = append(t.sqlStates, "57014")
-	}
-	if hasState(cause, "40001") { // only a new snapshot can help
-		t.doom(cause)
 	}
 	if hasState(cause, "25001", "2D000", "IK002") {
 		t.doom(fmt.Errorf("the key's transaction does not allow this statement: %w", cause))

@@ -30,7 +30,7 @@ func (db *DB[Tx]) beginForKey(keys *store, timeout time.Duration) (*session, err
 //
 // In a protected request on a route with [Rules.Atomic], this is the key's transaction, which
 // commits only with a successful response. Parallel calls take turns. The whole request fails after
-// a serialization failure, a call on another DB, a nested call, or a call that has waited 30
+// a second serialization failure, a call on another DB, a nested call, or a call that has waited 30
 // seconds for one other call. After an error response, InTx fails. After a success, and in any
 // other request, this is an ordinary transaction, which commits before InTx returns.
 //
@@ -43,7 +43,7 @@ func (db *DB[Tx]) beginForKey(keys *store, timeout time.Duration) (*session, err
 //   - Pass work that needs the committed rows to [OnCommit].
 //
 // The pool's hooks get the context's values as they were when the key was claimed. Once the client
-// has gone, the request fails if no call succeeds for five minutes, or for 30 while one is running.
+// has gone, the request fails if no call succeeds for 30 minutes.
 //
 // InTx takes the request, because a context such as *gin.Context would not lead to the key.
 func (db *DB[Tx]) InTx(r *http.Request, work func(Tx) error) error {

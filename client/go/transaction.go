@@ -70,8 +70,7 @@ func (t *transaction) open(client context.Context) (opened reply, err error) {
 	}()
 	if opened, err = t.openAfter(nil); err == nil && opened.next == "run" {
 		t.claim = opened.claim
-		t.watchdog.allow(patienceBetweenCalls)
-		context.AfterFunc(client, func() { t.watchdog.start(t.giveUp) })
+		context.AfterFunc(client, func() { t.watchdog.start(timeWithoutProgress, t.giveUp) })
 	}
 	return opened, err
 }

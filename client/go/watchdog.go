@@ -9,10 +9,9 @@ import (
 	"time"
 )
 
-const (
-	patienceBetweenCalls = 5 * time.Minute  // the handler may be waiting for a bank
-	patienceDuringCall   = 30 * time.Minute // we cannot see whether InTx is running statements
-)
+// timeWithoutProgress is the default of idempotency.idle_timeout, because a healthy handler may
+// take that long between two statements.
+const timeWithoutProgress = 30 * time.Minute
 
 var errStuck = temporaryError{errors.New("the handler has made no progress for minutes since its " +
 	"client left, so its transaction is rolled back. " + adviceAboutPool)}
@@ -21,7 +20,6 @@ var errStuck = temporaryError{errors.New("the handler has made no progress for m
 type watchdog struct {
 	lock      sync.Mutex
 	patience  time.Duration
-	since     time.Time // the last progress, or the start
 	timer     *time.Timer
 	isStopped bool
 }
@@ -29,24 +27,16 @@ type watchdog struct {
 func (w *watchdog) noteProgress() {
 	w.lock.Lock()
 	defer w.lock.Unlock()
-	w.since = time.Now()
-}
-
-// allow sets how long the handler may go without progress.
-func (w *watchdog) allow(patience time.Duration) {
-	w.lock.Lock()
-	defer w.lock.Unlock()
-	w.patience = patience
 	if w.timer != nil && !w.isStopped {
-		w.timer.Reset(patience - time.Since(w.since))
+		w.timer.Reset(w.patience)
 	}
 }
 
-func (w *watchdog) start(onStuck func()) {
+func (w *watchdog) start(patience time.Duration, onStuck func()) {
 	w.lock.Lock()
 	defer w.lock.Unlock()
 	if !w.isStopped {
-		w.since, w.timer = time.Now(), time.AfterFunc(w.patience, onStuck)
+		w.patience, w.timer = patience, time.AfterFunc(patience, onStuck)
 	}
 }
 

@@ -31,8 +31,7 @@ func TestStuckHandlerLosesItsConnectionAndCommitsNothing(t *testing.T) {
 		handler, cancel := context.WithCancel(context.Background())
 		held, released := openTransaction(cancel)
 		getStuck := func(any) error {
-			held.watchdog.allow(time.Millisecond)
-			held.watchdog.start(held.giveUp)
+			held.watchdog.start(time.Millisecond, held.giveUp)
 			<-handler.Done()
 			return nil
 		}
@@ -48,23 +47,13 @@ func TestStuckHandlerLosesItsConnectionAndCommitsNothing(t *testing.T) {
 	}
 }
 
-func TestCallsGiveAHandlerMoreTime(t *testing.T) {
-	held, _ := openTransaction(nil)
-	var during time.Duration
-	_ = held.join(context.Background(), nil, func(any) error {
-		during = held.watchdog.patience
-		return nil
-	})
-	if during != 30*time.Minute || held.watchdog.patience != 5*time.Minute {
-		t.Errorf("%v during a call, and %v after it", during, held.watchdog.patience)
-	}
-}
-
 func TestLoopOfFailingCallsIsNoProgress(t *testing.T) {
 	for _, err := range []error{nil, errors.New("conflict")} {
 		held, _ := openTransaction(nil)
+		held.watchdog.start(time.Hour, held.giveUp)
+		held.watchdog.timer.Stop() // so that it is running only if the call has restarted it
 		_ = held.join(context.Background(), nil, func(any) error { return err })
-		if hasProgress := !held.watchdog.since.IsZero(); hasProgress != (err == nil) {
+		if hasProgress := held.watchdog.timer.Stop(); hasProgress != (err == nil) {
 			t.Errorf("progress after the error %v: %v", err, hasProgress)
 		}
 	}

@@ -224,7 +224,17 @@ func TestSerializationFailureEndsALoopOfRetries(t *testing.T) {
 		created(w, r)
 	})
 	s.expectOrders(s.post("/", s.key, ""), 503, 0)
-	expect(t, "tries", tries, 2)
+	expect(t, "tries", tries, 3)
+}
+
+func TestHandlerCanGoOnAfterOneSerializationFailure(t *testing.T) {
+	s := newAtomicShop(t)
+	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
+		s.order(r, func(*sql.Tx) error { return &pgconn.PgError{Code: "40001"} })
+		s.order(r, nothingMore)
+		created(w, r)
+	})
+	s.expectOrders(s.post("/", s.key, ""), 201, 1)
 }
 
 func TestParallelCallsTakeTurns(t *testing.T) {

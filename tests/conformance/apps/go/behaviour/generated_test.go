@@ -113,8 +113,10 @@ var exceptions = map[string]struct {
 		return errors.Join(h.elsewhere("INSERT INTO aside VALUES ('other connection wrote')"),
 			statement("INSERT INTO notes SELECT 'saw ' || count(*) FROM aside")(h))
 	}},
-	"retry_after_40001": {"A serialization failure ends the request", func(h *handlerRun) error {
-		statement("DO 'BEGIN RAISE serialization_failure; END'")(h)
+	"retry_after_40001": {"A second serialization failure ends", func(h *handlerRun) error {
+		for range 2 {
+			statement("DO 'BEGIN RAISE serialization_failure; END'")(h)
+		}
 		return statement("SELECT")(h)
 	}},
 	"nested_call": {"nested call", func(h *handlerRun) error {
