@@ -1,9 +1,12 @@
 package pgidempotency.spring;
 
 import java.util.concurrent.CompletableFuture;
+import javax.sql.DataSource;
 import org.springframework.beans.factory.BeanCreationException;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
 import org.springframework.http.ResponseEntity;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.transaction.annotation.*;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody;
@@ -79,6 +82,18 @@ final class WrongHandlers {
 
   @Transactional(isolation = Isolation.READ_COMMITTED, readOnly = true)
   static class AcceptedLevel {
+    @PostMapping
+    @IdempotentTransaction
+    void post() {}
+  }
+
+  @Transactional(isolation = Isolation.SERIALIZABLE)
+  static class AcceptedDefault {
+    @Bean
+    static DataSource strictPool() {
+      return new DriverManagerDataSource("jdbc:hsqldb:mem:strict;hsqldb.tx_level=serializable");
+    }
+
     @PostMapping
     @IdempotentTransaction
     void post() {}

@@ -160,6 +160,11 @@ def test_value_without_equals_is_no_change(t: Trial, how: str, statement: str) -
     expect_fresh(surrounded(t, how, statement), 200)
 
 
+def test_getter_that_creates_an_empty_collection_is_no_change(t: Trial) -> None:
+    expect_fresh(t.post("", "/cart"), 200)
+    assert take_items(t) == ["cart"]
+
+
 def test_dry_run_by_an_aspect_is_no_retry(t: Trial) -> None:
     expect_fresh(surrounded(t, "inner_dry_run", key=""), 200)
     assert take_items(t) == []

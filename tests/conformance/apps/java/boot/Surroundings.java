@@ -55,6 +55,22 @@ class Surroundings {
     StringBuilder name;
   }
 
+  /** Its getter changes a field while the response is written, but no row. */
+  @Entity(name = "carts")
+  @Table(name = "items")
+  static class Cart {
+    @Id @GeneratedValue UUID id;
+    String name = "cart";
+    @OneToMany List<Item> lines;
+
+    public List<Item> getLines() {
+      if (lines == null) {
+        lines = new ArrayList<>();
+      }
+      return lines;
+    }
+  }
+
   static class ToBuilder implements AttributeConverter<StringBuilder, String> {
     @Override
     public String convertToDatabaseColumn(StringBuilder value) {
@@ -204,6 +220,14 @@ class Surroundings {
 
   private void loadOddItems() {
     entities.createQuery("FROM odd_items", OddItem.class).getResultList();
+  }
+
+  @PostMapping("/cart")
+  @IdempotentTransaction
+  Cart cart() {
+    var cart = new Cart();
+    entities.persist(cart);
+    return cart;
   }
 
   /** Another user changes the item meanwhile, unless that has happened before. */

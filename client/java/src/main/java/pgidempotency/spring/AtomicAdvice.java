@@ -88,6 +88,10 @@ final class AtomicAdvice {
     return call.proceed();
   }
 
+  boolean poolHasIsolation(int level) {
+    return pools.getIfUnique() != null && currentIsolation() >= level;
+  }
+
   private int currentIsolation() {
     Integer declared = TransactionSynchronizationManager.getCurrentTransactionIsolationLevel();
     return declared != null ? declared : jdbc().execute(Connection::getTransactionIsolation);

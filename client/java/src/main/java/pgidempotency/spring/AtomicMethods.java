@@ -152,13 +152,14 @@ final class AtomicMethods implements BeanPostProcessor {
   }
 
   /** Our annotation is a @Transactional on the method, so Spring ignores that of the class. */
-  private static boolean hidesStricterIsolation(Method method, TransactionAttribute definition) {
+  private boolean hidesStricterIsolation(Method method, TransactionAttribute definition) {
     Transactional ofClass =
         AnnotatedElementUtils.findMergedAnnotation(method.getDeclaringClass(), Transactional.class);
     return ofClass != null
         && ofClass.isolation().value() > TransactionAttribute.ISOLATION_READ_COMMITTED
         && definition.getIsolationLevel() == TransactionAttribute.ISOLATION_DEFAULT
-        && !method.isAnnotationPresent(Transactional.class);
+        && !method.isAnnotationPresent(Transactional.class)
+        && !advice.poolHasIsolation(ofClass.isolation().value());
   }
 
   private static boolean isAsynchronous(Method method) {

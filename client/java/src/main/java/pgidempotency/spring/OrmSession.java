@@ -1,6 +1,7 @@
 package pgidempotency.spring;
 
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
@@ -91,10 +92,22 @@ final class OrmSession {
     Type[] types = persister.getPropertyTypes();
     try {
       int[] dirty = persister.findDirty(values, loaded, entity.getKey(), session);
-      return dirty != null && IntStream.of(dirty).anyMatch(i -> equalsItsCopy(types[i], values[i]));
+      return dirty != null
+          && IntStream.of(dirty)
+              .filter(i -> !isNewEmptyCollection(types[i], loaded[i], values[i]))
+              .anyMatch(i -> equalsItsCopy(types[i], values[i]));
     } catch (RuntimeException unsavedReference) {
       return true;
     }
+  }
+
+  /** Many getters replace null with an empty collection, which has no rows either. */
+  private static boolean isNewEmptyCollection(Type type, Object loaded, Object value) {
+    if (!type.isCollectionType() || loaded != null) {
+      return false;
+    }
+    return value instanceof Collection<?> collection && collection.isEmpty()
+        || value instanceof Map<?, ?> map && map.isEmpty();
   }
 
   private boolean equalsItsCopy(Type type, Object value) {
