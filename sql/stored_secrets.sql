@@ -281,8 +281,8 @@ BEGIN
   IF other_routes IS NOT NULL AND covers_names IS NOT TRUE THEN
     RAISE WARNING 'skipped actions that may be other routes: %', cardinality(other_routes) USING
       DETAIL = 'Where the pattern has a "*", they have a segment that could be a name.',
-      HINT = 'List the actions in idempotency_keys. If you mean all of them, write "%" for "*". '
-        'Otherwise pass each action in full.';
+      HINT = 'List the actions in idempotency_keys, and pass each one that you mean in full. '
+        'Only if you mean all of them, write "%" for "*".';
   ELSIF is_stored IS NULL THEN
     RAISE WARNING 'no stored key has this action' USING
       HINT = 'Pass an action as it is stored, or as idempotency_stored_secrets prints it.';

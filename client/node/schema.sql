@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.9';
-SET LOCAL idempotency_migrate.portable_hash = '332f698aa96f0c4ab88fd81e34f6cef2132aed50331714018e54eef76dccd531';
+SET LOCAL idempotency_migrate.portable_hash = 'f9270056cec05481a22fec020d2bbad244a2b3cf8886b5945b4f7f8c57c095e6';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1759,8 +1759,8 @@ BEGIN
   IF other_routes IS NOT NULL AND covers_names IS NOT TRUE THEN
     RAISE WARNING 'skipped actions that may be other routes: %', cardinality(other_routes) USING
       DETAIL = 'Where the pattern has a "*", they have a segment that could be a name.',
-      HINT = 'List the actions in idempotency_keys. If you mean all of them, write "%" for "*". '
-        'Otherwise pass each action in full.';
+      HINT = 'List the actions in idempotency_keys, and pass each one that you mean in full. '
+        'Only if you mean all of them, write "%" for "*".';
   ELSIF is_stored IS NULL THEN
     RAISE WARNING 'no stored key has this action' USING
       HINT = 'Pass an action as it is stored, or as idempotency_stored_secrets prints it.';
