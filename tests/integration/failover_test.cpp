@@ -36,10 +36,21 @@ protected:
         value_in(pool, "SELECT set_config('default_transaction_read_only', 'on', false)");
     }
 
-    /// A login that may have only one connection.
-    std::string limited_conninfo() const {
+    static void expect_wait_for_busy_connection(Pool& source, const std::function<void()>& stop_logins,
+                                                std::chrono::milliseconds time = std::chrono::milliseconds(500)) {
+        std::optional<Loan> busy(std::in_place, source);
+        stop_logins();
+        std::future<std::string> waiting = std::async(std::launch::async, [&] { return backend_of(source); });
+        EXPECT_EQ(waiting.wait_for(time), std::future_status::timeout);
+        const int backend = PQbackendPID(busy->connection);
+        busy.reset();
+        EXPECT_EQ(waiting.get(), std::to_string(backend));
+    }
+
+    /// A login that may have only so many connections, or any number for -1.
+    std::string limited_conninfo(int limit = 1) const {
         const std::string role = "limited_" + database.name();
-        database.value("CREATE ROLE " + role + " LOGIN CONNECTION LIMIT 1");
+        database.value("CREATE ROLE " + role + " LOGIN CONNECTION LIMIT " + std::to_string(limit));
         return database.conninfo() + " user=" + role;
     }
 };
@@ -76,6 +87,7 @@ protected:
 using ReadOnlySession = Failover;
 using ConnectionLifetime = Failover;
 using ConnectionLimit = Failover;
+using FailedLogin = Failover;
 using ForgottenPooler = Failover;
 using ForkedChild = Failover;
 
@@ -140,6 +152,17 @@ TEST_F(ReadOnlySession, IsReplacedInAnotherPoolBeforeTheHandlerOfAtMostOnceRuns)
     EXPECT_EQ(once.handle(operation, actor, request(new_key()), handler).status, 201);
     EXPECT_EQ(once.handle(operation, actor, request(new_key()), handler).status, 201);
     EXPECT_EQ(backends.at(0), backends.at(1));
+}
+
+TEST_F(ReadOnlySession, OfAnotherDatabaseLeavesHealthySessionsAlone) {
+    Pool frozen(database.conninfo() + " options=-cdefault_transaction_read_only=on");
+    const idempotency::AtMostOnce on_frozen(frozen, {.observer = &observer});
+    const idempotency::AtMostOnce on_healthy(pool, {.observer = &observer});
+    const auto handler = [&] { return created(); };
+    const std::string backend = backend_of(pool);
+    EXPECT_EQ(on_frozen.handle(operation, actor, request(new_key()), handler).status, 503);
+    EXPECT_EQ(on_healthy.handle(operation, actor, request(new_key()), handler).status, 201);
+    EXPECT_EQ(backend_of(pool), backend);
 }
 
 TEST_F(ReadOnlySession, IsReplacedAfterARequestWithoutAKey) {
@@ -234,12 +257,21 @@ TEST_F(ConnectionLifetime, EndsTheReuseOfAConnection) {
 
 TEST_F(ConnectionLimit, MakesARequestWaitForABusyConnection) {
     Pool limited(limited_conninfo(), 4, {.acquire_timeout = std::chrono::minutes(1)});
-    std::optional<Loan> busy(std::in_place, limited);
-    std::future<std::string> waiting = std::async(std::launch::async, [&] { return backend_of(limited); });
-    EXPECT_EQ(waiting.wait_for(std::chrono::milliseconds(500)), std::future_status::timeout);
-    const int backend = PQbackendPID(busy->connection);
-    busy.reset();
-    EXPECT_EQ(waiting.get(), std::to_string(backend));
+    expect_wait_for_busy_connection(limited, [] {});
+}
+
+TEST_F(FailedLogin, WithoutThePrivilegeWaitsForABusyConnection) {
+    Pool limited(limited_conninfo(-1), 4, {.acquire_timeout = std::chrono::minutes(1)});
+    expect_wait_for_busy_connection(
+        limited, [&] { database.value("REVOKE CONNECT ON DATABASE " + database.name() + " FROM PUBLIC"); });
+}
+
+TEST_F(FailedLogin, ThatTimesOutWaitsForABusyConnection) {
+    Pool patient(database.conninfo() + " connect_timeout=3", 4, {.acquire_timeout = std::chrono::minutes(1)});
+    const Loan blocker(pool);
+    Transaction transaction = Transaction::begin(blocker.connection);
+    const auto stall_logins = [&] { transaction.execute("LOCK pg_db_role_setting"); };
+    expect_wait_for_busy_connection(patient, stall_logins, std::chrono::seconds(4));
 }
 
 TEST_F(ConnectionLimit, IsReportedAtOnceIfThePoolHasNothingToWaitFor) {

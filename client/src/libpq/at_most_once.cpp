@@ -11,6 +11,7 @@ namespace idempotency {
 namespace {
 
 protocol::Values run_on_borrowed_connection(ConnectionSource& connections, const protocol::Service& service,
+                                            const std::shared_ptr<Switchover>& switchover,
                                             const protocol::Query& query) {
     const Loan borrowed(connections);
     make_ready(borrowed.connection, no_deadline);
@@ -23,7 +24,7 @@ protocol::Values run_on_borrowed_connection(ConnectionSource& connections, const
         const Rows rows = TransactionAccess::state(transaction)
                               ->execute_and_commit({query.sql, parameters_of(query.values, query.ends_with_bytes),
                                                     Format::binary, Author::library});
-        last_switchover().note_success();
+        switchover->note_success();
         return first_row_of(rows);
     } catch (const Error& error) {
         if (error.in_doubt()) {
@@ -32,7 +33,7 @@ protocol::Values run_on_borrowed_connection(ConnectionSource& connections, const
             throw Error("08006", error.what());
         }
         if (error.sqlstate() == "25006") {
-            last_switchover().note_read_only();
+            switchover->note_read_only();
         }
         discard_if_read_only(borrowed.connection, error);
         throw;
@@ -43,7 +44,8 @@ protocol::Values run_on_borrowed_connection(ConnectionSource& connections, const
 
 AtMostOnce::AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options)
     : state_(std::make_unique<State>(nullptr, /*is_binary=*/true, options)) {
-    state_->run_query = std::bind_front(run_on_borrowed_connection, std::ref(connections), state_->service);
+    state_->run_query = std::bind_front(run_on_borrowed_connection, std::ref(connections), state_->service,
+                                        std::make_shared<Switchover>());
 }
 
 AtMostOnce::AtMostOnce(ConnectionSource& connections, const AtMostOnceOptions& options, ResponseOfException response_of)

@@ -9,6 +9,7 @@
 
 namespace idempotency {
 
+/// Each AtMostOnce has its own, because a success on one database says nothing about another.
 /// There is no mutex, because a child of fork() could inherit it locked.
 class Switchover {
 public:
@@ -17,20 +18,19 @@ public:
     void note_read_only() noexcept { read_only_at_ = Clock::now(); }
 
     /// Only a success outdates the older sessions, because until then new sessions may be read-only too.
-    void note_success() noexcept { outdated_before_ = read_only_at_.load(); }
+    void note_success() noexcept {
+        const Clock::time_point ours = read_only_at_;
+        Clock::time_point latest = outdated_before_;
+        while (latest < ours && !outdated_before_.compare_exchange_weak(latest, ours)) {}
+    }
 
-    [[nodiscard]] bool has_outdated(Clock::time_point opened_at) const noexcept {
+    [[nodiscard]] static bool has_outdated(Clock::time_point opened_at) noexcept {
         return opened_at < outdated_before_.load();
     }
 
 private:
     std::atomic<Clock::time_point> read_only_at_{};
-    std::atomic<Clock::time_point> outdated_before_{};
+    static inline std::atomic<Clock::time_point> outdated_before_{};
 };
-
-inline Switchover& last_switchover() noexcept {
-    static Switchover switchover;
-    return switchover;
-}
 
 }  // namespace idempotency
