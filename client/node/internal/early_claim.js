@@ -45,9 +45,9 @@ const WAITED_FOR_BODY =
   'claimed its key late, because the function routes reads the body, which was not parsed yet. A ' +
   'retry runs the earlier handlers again, and they may write twice. Parse the body before them, ' +
   'or let that function read only the bodies that it needs.';
-const OTHER_RULES =
-  'claimed its key before the body was parsed, but the function routes returns other rules for ' +
-  `that body. Only oneTimeSecret can apply that late, and exclude acts like it. ${ADD_MIDDLEWARE}`;
+const MISSED_RULES =
+  'claimed its key before the body was parsed, so the rules that the function routes takes from ' +
+  `the body may not apply, and a secret may be stored. ${ADD_MIDDLEWARE}`;
 const OTHER_OWNER =
   'changed its user or tenant after claimEarly had claimed the key, so one user could get the ' +
   "response of another. Replace claimEarly with protection.middleware after each route's body " +
@@ -129,7 +129,7 @@ function rememberClaim(shared, exchange, [request, response]) {
     // A query of principal() must neither wait for a second connection nor mark the key.
     const hasChanged = scope.run(undefined, () =>
       current.run(transaction, () =>
-        andThen(reviseRules(shared, exchange, request), () =>
+        andThen(reviseRules(shared, exchange, request, trusted), () =>
           hasOtherOwner(shared, request, identity, trusted),
         ),
       ),
@@ -161,14 +161,25 @@ const unlessClaimed = (claiming, plain) => (request, response, next) => {
 };
 
 /**
+ * Runs a call of an option, and notes in queryingOptions whether it uses the pool.
+ * @template Value
+ * @param {Request} request
+ * @param {string} option
+ * @param {() => Value} call
+ */
+function notingQueries(request, option, call) {
+  const onConnect = () =>
+    queryingOptions.set(request, [...(queryingOptions.get(request) ?? []), option]);
+  return scope.run({ ...scope.getStore(), onConnect }, call);
+}
+
+/**
  * @param {Shared} shared
  * @param {Request} request
  * @param {'principal' | 'tenant'} option
  */
 async function isKnown(shared, request, option) {
-  const onConnect = () =>
-    queryingOptions.set(request, [...(queryingOptions.get(request) ?? []), option]);
-  const id = await scope.run({ ...scope.getStore(), onConnect }, idOf, shared, request, option);
+  const id = await notingQueries(request, option, () => idOf(shared, request, option));
   return id !== undefined && !MISSING_VALUE.test(id);
 }
 
@@ -196,14 +207,16 @@ async function tryRules(shared, request) {
  * @param {Shared} shared
  * @param {Exchange} exchange
  * @param {Request} request
+ * @param {string[]} trusted the options that are not asked again
  */
-function reviseRules(shared, exchange, request) {
+function reviseRules(shared, exchange, request, trusted) {
   const early = rulesWithoutBody.get(request);
   if (!early || hasStream(request)) return undefined;
+  if (trusted.includes('routes')) return exchange.warn(MISSED_RULES);
   return tryRules(shared, request).then(({ rules = early }) => {
-    if (rules.oneTimeSecret || rules.exclude) request.idempotency?.oneTimeSecret();
+    if (rules.oneTimeSecret) request.idempotency?.oneTimeSecret();
     const applied = rules.oneTimeSecret ? { ...early, oneTimeSecret: true } : early;
-    if (!isDeepStrictEqual(rules, applied)) exchange.warn(OTHER_RULES);
+    if (!isDeepStrictEqual(rules, applied)) exchange.warn(MISSED_RULES);
   });
 }
 
@@ -222,10 +235,12 @@ async function canClaim(shared, request) {
   }
   if (shared.hasTenants && !(await isKnown(shared, request, 'tenant'))) return false;
   if (!shared.hasRuleFunction || !hasStream(request)) return true;
-  const { rules, readsBody } = await tryRules(shared, request);
-  if (!readsBody) return true;
-  // A handler before the parser may write, so we wait only if a claim is impossible now.
-  if (rules && !rules.exclude) {
+  const { rules, readsBody } = await notingQueries(request, 'routes', () =>
+    tryRules(shared, request),
+  );
+  if (!rules || !readsBody) return true;
+  // A handler before the parser may write, so we wait only if nothing would be protected otherwise.
+  if (!rules.exclude) {
     rulesWithoutBody.set(request, rules);
     return true;
   }
