@@ -212,6 +212,8 @@ async function tryRules(shared, request) {
 function reviseRules(shared, exchange, request, trusted) {
   const early = rulesWithoutBody.get(request);
   if (!early || hasStream(request)) return undefined;
+  // A handler that only listens to the body can precede the parser.
+  if (Reflect.get(request, 'readableEnded')) rulesWithoutBody.delete(request);
   if (trusted.includes('routes')) return exchange.warn(MISSED_RULES);
   return tryRules(shared, request).then(({ rules = early }) => {
     if (rules.oneTimeSecret) request.idempotency?.oneTimeSecret();
