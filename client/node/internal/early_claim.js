@@ -215,9 +215,9 @@ function reviseRules(shared, exchange, request, trusted) {
   // A handler that only listens to the body can precede the parser.
   if (Reflect.get(request, 'readableEnded')) rulesWithoutBody.delete(request);
   if (trusted.includes('routes')) return exchange.warn(MISSED_RULES);
-  return tryRules(shared, request).then(({ rules = early }) => {
-    if (rules.oneTimeSecret) request.idempotency?.oneTimeSecret();
-    const applied = rules.oneTimeSecret ? { ...early, oneTimeSecret: true } : early;
+  return tryRules(shared, request).then(({ rules }) => {
+    if (rules?.oneTimeSecret) request.idempotency?.oneTimeSecret();
+    const applied = rules?.oneTimeSecret ? { ...early, oneTimeSecret: true } : early;
     if (!isDeepStrictEqual(rules, applied)) exchange.warn(MISSED_RULES);
   });
 }
