@@ -294,7 +294,7 @@ has_extension="SELECT count(*) FROM pg_extension WHERE extname = 'pg_idempotency
 test_that the_template_needs_no_privilege_for_the_extension is 0 "$database" "$has_extension"
 sql "$database" "COMMENT ON FUNCTION idempotency.idempotency_version IS 'the hash of an older version'"
 by_driver >/dev/null
-test_that the_template_updates prints 'nothing to do' migrate up
+test_that the_template_updates prints 'nothing to do' migrations/migrate up "dbname=$database user=owner"
 test_that the_keys_outlive_that_update replays idempotency
 
 sql "$database" "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RETURNS text
