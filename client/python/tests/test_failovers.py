@@ -176,9 +176,8 @@ def test_close_outlasts_a_lock_without_leaving_backends(
 
 
 @pytest.mark.usefixtures("slow_trigger")
-@pytest.mark.parametrize("is_cancelled_twice", [False, True])
 def test_cancelled_request_sends_no_cancel_request_to_its_commit(
-    start: Start, rival: Any, monkeypatch: Any, is_cancelled_twice: bool
+    start: Start, rival: Any, monkeypatch: Any
 ) -> None:
     async def send_and_cancel() -> None:
         headers = {"Idempotency-Key": new_key()}
@@ -187,14 +186,8 @@ def test_cancelled_request_sends_no_cancel_request_to_its_commit(
         while not sql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'advisory'"):
             await asyncio.sleep(0.01)
         request.cancel()
-        await asyncio.wait([request], timeout=0.5)
-        assert not request.done()  # its backend is still waiting, so it keeps its place in the pool
-        if is_cancelled_twice:
-            request.cancel()
-        else:
-            rival.connection.rollback()
-        await asyncio.wait([request])
-        assert request.cancelled()
+        await asyncio.wait([request], timeout=30)
+        assert request.cancelled()  # although its commit is still waiting
 
     def note_cancel(*arguments: Any) -> None:
         cancels.append(arguments)

@@ -65,13 +65,9 @@ class LoopRunner(Runner):
         try:
             await asyncio.shield(task)
         except asyncio.CancelledError:
-            # If we left at once, the pool would replace a backend that is still waiting.
-            with contextlib.suppress(Exception, asyncio.CancelledError):
+            give_up()
+            with contextlib.suppress(Exception):
                 await _shielded(task)
-            if not task.done():  # cancelled again, as at shutdown
-                give_up()
-                with contextlib.suppress(Exception):
-                    await _shielded(task)
             raise
 
     async def clean_up(self, function: Callable[[], None]) -> None:
