@@ -151,11 +151,7 @@ func (t *transaction) finish(e *exchange, result *claimResult, hasReturned bool)
 		if late.next == "stored" {
 			t.report.event(Stored, end.Status, "")
 		}
-		t.runHooks()
 	})
-	if err == nil {
-		t.runHooks()
-	}
 
 	switch {
 	case err != nil:
@@ -174,12 +170,6 @@ func (t *transaction) finish(e *exchange, result *claimResult, hasReturned bool)
 	default:
 		t.report.event(NotStored, end.Status, "")
 		e.response.release(reply{})
-	}
-}
-
-func (t *transaction) runHooks() {
-	if t.hasSucceeded.Load() {
-		t.hooks.run()
 	}
 }
 

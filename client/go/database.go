@@ -40,7 +40,7 @@ func (db *DB[Tx]) beginForKey(keys *store, timeout time.Duration) (*session, err
 //   - Deferred constraints are checked only at the end, and READ ONLY fails the request.
 //   - Use pg_advisory_xact_lock, because you would release a mutex or a session lock too early.
 //   - Above READ COMMITTED, each call sees the snapshot from when the key was claimed.
-//   - Pass work that needs the committed rows to [OnCommit].
+//   - Other connections cannot see your rows yet, so write emails and jobs to an outbox table.
 //
 // The pool's hooks get the context's values as they were when the key was claimed. Once the client
 // has gone, the request fails if no call succeeds for 30 minutes.

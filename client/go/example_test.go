@@ -45,7 +45,6 @@ func ExampleDB_InTx() {
 			http.Error(w, "The order was not saved.", http.StatusInternalServerError)
 			return
 		}
-		idempotency.OnCommit(r, func(context.Context) { log.Print("ordered ", sku) })
 		w.WriteHeader(http.StatusCreated)
 	})))
 	log.Fatal(http.ListenAndServe("127.0.0.1:8080", once.WrapServer(http.DefaultServeMux)))

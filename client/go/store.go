@@ -34,7 +34,6 @@ type ending struct {
 	Temporary  bool        `json:"temporary,omitempty"`
 	Incomplete bool        `json:"incomplete,omitempty"`
 	Marked     bool        `json:"marked,omitempty"`
-	HasEffect  bool        `json:"has_effect,omitempty"`
 	Undone     bool        `json:"undone,omitempty"`
 	SQLStates  []string    `json:"sqlstates,omitempty"`
 	body       []byte

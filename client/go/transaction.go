@@ -24,7 +24,6 @@ type transaction struct {
 
 	cancelHandler context.CancelFunc
 	watchdog      watchdog
-	hooks         hooks
 
 	installation *installation
 	claim        *claim
@@ -192,7 +191,6 @@ func (t *transaction) commitOrRefuse(handler context.Context, end ending) (reply
 func (t *transaction) closeKey(end ending) (reply, error) {
 	end.SQLStates = t.sqlStates
 	end.Undone = end.Undone || end.Status >= 400
-	end.HasEffect = !end.Undone && t.hooks.exist()
 	if end.Undone && t.calls > 0 {
 		if err := t.exec("ROLLBACK TO " + savepoint(1)); err != nil {
 			return reply{}, err

@@ -101,8 +101,6 @@ func perform(r *http.Request, on session, actions []action, results *[]string) {
 				detached := r.WithContext(context.WithoutCancel(r.Context()))
 				perform(detached, pool, late, new([]string))
 			}(a.Actions)
-		case "hook":
-			idempotency.OnCommit(r, func(context.Context) { check(run(r, on, a.Text)) })
 		case "sleep":
 			time.Sleep(time.Duration(must(strconv.Atoi(a.Text))) * time.Millisecond)
 		case "mark": // the middleware has marked already

@@ -266,39 +266,3 @@ func TestCallWhoseContextHasEndedWritesNothing(t *testing.T) {
 	s.expectOrders(s.post("/", "", ""), 201, 1)
 	s.expectOrders(s.post("/", s.key, ""), 201, 2)
 }
-
-func TestHookSeesTheRowsWithAndWithoutAKey(t *testing.T) {
-	s := newAtomicShop(t)
-	s.pool.SetMaxOpenConns(1)
-	var seen []int
-	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
-		expect(t, "error", s.order(r, nothingMore), nil)
-		idempotency.OnCommit(r, func(context.Context) { panic("planned") })
-		limited, cancel := context.WithCancel(r.Context()) // as a timeout middleware does
-		defer cancel()
-		r = r.WithContext(limited)
-		idempotency.OnCommit(r, func(ctx context.Context) {
-			seen = append(seen, s.orders())
-			expect(t, "error in the hook", s.order(r.WithContext(ctx), nothingMore), nil)
-		})
-		created(w, r)
-	})
-	for _, key := range []string{"", s.key, s.key} {
-		expect(t, "status", s.post("/", key, "").status, 201)
-	}
-	expect(t, "orders that the hooks saw", seen, []int{1, 3})
-	expect(t, "logged panics", len(s.log.with("planned")), 2)
-}
-
-func TestHookInsideInTxPanicsWithAndWithoutAKey(t *testing.T) {
-	s := newAtomicShop(t)
-	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
-		defer func() { expect(t, "has panicked", recover() != nil, true); created(w, r) }()
-		s.order(r, func(*sql.Tx) error {
-			idempotency.OnCommit(r, func(context.Context) { t.Error("the hook ran") })
-			return nil
-		})
-	})
-	s.expectOrders(s.post("/", "", ""), 201, 0)
-	s.expectOrders(s.post("/", s.key, ""), 201, 0)
-}

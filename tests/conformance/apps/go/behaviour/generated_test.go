@@ -77,15 +77,6 @@ var ordinarySteps = map[string]step{
 		})
 		return nil
 	},
-	"hook": func(h *handlerRun) error { // the hook finds the row only after a commit
-		write := "INSERT INTO aside SELECT 'hook saw ' || count(*) FROM notes " +
-			"WHERE name LIKE '" + h.label + "%'"
-		err := statement("SELECT")(h)
-		if err == nil {
-			idempotency.OnCommit(h.request, func(context.Context) { h.elsewhere(write) })
-		}
-		return err
-	},
 }
 
 // exceptions are the steps that a key does change, with the words of the README's list for each.
