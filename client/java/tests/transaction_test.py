@@ -117,10 +117,11 @@ def test_other_response_to_an_exception_is_sent_but_not_stored(
     assert take_items(t) == []
 
 
-def test_success_after_an_exception_is_logged_once(t: Trial) -> None:
+@pytest.mark.parametrize(("how", "status"), [("report_jdbc", 200), ("redirect_jdbc", 303)])
+def test_success_after_an_exception_is_logged_once(t: Trial, how: str, status: int) -> None:
     for _ in range(2):
-        expect_fresh(surrounded(t, "report_jdbc", "throw"), 200)
-    assert count_in_log(t, "report_jdbc sends a success after its handler has thrown") == 1
+        expect_fresh(surrounded(t, how, "throw"), status)
+    assert count_in_log(t, f"{how} sends a success after its handler has thrown") == 1
 
 
 def test_retry_inside_the_transaction_is_no_success(t: Trial) -> None:
@@ -139,7 +140,12 @@ def test_change_for_the_response_is_not_saved(t: Trial) -> None:
 
 @pytest.mark.parametrize(
     ("how", "items", "warnings"),
-    [("plain", ["order"], 0), ("inner", ["changed"], 1), ("audit", ["audit", "order"], 1)],
+    [
+        ("plain", ["order"], 0),
+        ("inner", ["changed"], 1),
+        ("inner_query", ["flushed"], 1),
+        ("audit", ["audit", "order"], 1),
+    ],
 )
 def test_late_change_that_may_be_intended_is_saved(
     t: Trial, how: str, items: list[str], warnings: int
@@ -160,9 +166,17 @@ def test_value_without_equals_is_no_change(t: Trial, how: str, statement: str) -
     expect_fresh(surrounded(t, how, statement), 200)
 
 
+def test_late_change_inside_a_value_without_equals_is_logged(t: Trial) -> None:
+    t.execute("INSERT INTO items VALUES (gen_random_uuid(), 'old', 0)")
+    expect_fresh(t.post("", "/odd_mask"), 200)
+    assert take_items(t) == ["***"]
+    assert count_in_log(t, "odd_mask may change entities after its handler has returned") == 1
+
+
 def test_getter_that_creates_an_empty_collection_is_no_change(t: Trial) -> None:
     expect_fresh(t.post("", "/cart"), 200)
     assert take_items(t) == ["cart"]
+    assert count_in_log(t, "cart may change entities") == 0
 
 
 def test_dry_run_by_an_aspect_is_no_retry(t: Trial) -> None:

@@ -45,14 +45,14 @@ class Surroundings {
 
   record Queued() {}
 
-  /** Hibernate calls it dirty as soon as it is loaded, because StringBuilder lacks equals(). */
+  /** Hibernate calls it dirty as soon as it is loaded, because Name lacks equals(). */
   @Entity(name = "odd_items")
   @Table(name = "items")
   static class OddItem {
     @Id UUID id;
 
-    @Convert(converter = ToBuilder.class)
-    StringBuilder name;
+    @Convert(converter = ToName.class)
+    Name name;
   }
 
   /** Its getter changes a field while the response is written, but no row. */
@@ -71,15 +71,23 @@ class Surroundings {
     }
   }
 
-  static class ToBuilder implements AttributeConverter<StringBuilder, String> {
+  static class Name {
+    String text;
+
+    Name(String text) {
+      this.text = text;
+    }
+  }
+
+  static class ToName implements AttributeConverter<Name, String> {
     @Override
-    public String convertToDatabaseColumn(StringBuilder value) {
-      return value.toString();
+    public String convertToDatabaseColumn(Name value) {
+      return value.text;
     }
 
     @Override
-    public StringBuilder convertToEntityAttribute(String column) {
-      return new StringBuilder(column);
+    public Name convertToEntityAttribute(String column) {
+      return new Name(column);
     }
   }
 
@@ -110,6 +118,8 @@ class Surroundings {
   @Aspect
   @Component
   static class InnerAspect {
+    @PersistenceContext EntityManager entities;
+
     @Around("execution(* atomic.Surroundings.surrounded(..))")
     Object change(ProceedingJoinPoint call) throws Throwable {
       if (call.getArgs()[0].equals("inner_retry")) {
@@ -125,6 +135,9 @@ class Surroundings {
       var order = (Order) call.proceed();
       if (order.how().equals("inner")) {
         order.item().name = "changed";
+      } else if (order.how().equals("inner_query")) {
+        order.item().name = "flushed";
+        entities.createQuery("FROM items", Item.class).getResultList();
       }
       return order;
     }
@@ -157,6 +170,9 @@ class Surroundings {
         var loaded = (Item) Hibernate.unproxy(order.item());
         loaded.name = "as by @PostLoad";
         return loaded;
+      } else if (body instanceof OddItem odd) {
+        odd.name.text = "***";
+        return List.of(odd.name.text);
       }
       return body;
     }
@@ -197,6 +213,9 @@ class Surroundings {
   @ExceptionHandler(DuplicateKeyException.class)
   ResponseEntity<String> handle(HttpServletRequest request) {
     String path = request.getRequestURI();
+    if (path.contains("redirect")) {
+      return ResponseEntity.status(303).header("Location", "/").body(queue(path));
+    }
     return ResponseEntity.status(path.contains("handler") ? 202 : 200).body(queue(path));
   }
 
@@ -220,6 +239,12 @@ class Surroundings {
 
   private void loadOddItems() {
     entities.createQuery("FROM odd_items", OddItem.class).getResultList();
+  }
+
+  @PostMapping("/odd_mask")
+  @IdempotentTransaction
+  OddItem oddMask() {
+    return entities.createQuery("FROM odd_items", OddItem.class).getSingleResult();
   }
 
   @PostMapping("/cart")

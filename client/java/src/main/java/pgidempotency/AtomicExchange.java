@@ -147,9 +147,7 @@ final class AtomicExchange {
               + " is rolled back. Fall back inside the handler, before anything has failed in the"
               + " transaction, or remove @IdempotentTransaction from this route.");
     }
-    if (status < 300) {
-      events.succeededAfterException();
-    }
+    events.succeededAfterException();
     return Reply.UNCHANGED;
   }
 

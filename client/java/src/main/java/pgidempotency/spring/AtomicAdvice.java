@@ -60,6 +60,7 @@ final class AtomicAdvice {
         // Without a key, Spring commits here. So the response has to show an entity's new version,
         // and a violated constraint has to reach the application's exception handler.
         status.flush();
+        keyed.noteFlush();
       }
       return result;
     } catch (Throwable exception) {

@@ -7,6 +7,7 @@ import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.function.BiPredicate;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.hibernate.collection.spi.PersistentCollection;
@@ -29,11 +30,13 @@ final class OrmSession {
   private final EntityManagerHolder holder;
   private final SessionImplementor session;
   private final Set<Object> unchanged = Collections.newSetFromMap(new IdentityHashMap<>());
+  private final int firstUses;
   private int uses;
 
   private OrmSession(EntityManagerHolder holder) {
     this.holder = holder;
     session = (SessionImplementor) holder.getEntityManager();
+    firstUses = countUses();
   }
 
   static List<OrmSession> ofThread() {
@@ -75,7 +78,10 @@ final class OrmSession {
     if (entities().anyMatch(entity -> unchanged.contains(entity.getKey()) && hasChanged(entity))) {
       return LateChange.UNINTENDED;
     }
-    return hasUnflushedWrite() ? LateChange.POSSIBLE : LateChange.NONE;
+    boolean hasAdviceUsedJpa = uses != firstUses;
+    return hasAdviceUsedJpa || hasUnflushedWrite() || entities().anyMatch(this::mayHaveChanged)
+        ? LateChange.POSSIBLE
+        : LateChange.NONE;
   }
 
   private Stream<Map.Entry<Object, EntityEntry>> entities() {
@@ -83,6 +89,16 @@ final class OrmSession {
   }
 
   private boolean hasChanged(Map.Entry<Object, EntityEntry> entity) {
+    return hasDirtyValue(entity, this::equalsItsCopy);
+  }
+
+  /** A value without equals() is always dirty, so we cannot tell whether it has changed. */
+  private boolean mayHaveChanged(Map.Entry<Object, EntityEntry> entity) {
+    return hasDirtyValue(entity, (type, value) -> true);
+  }
+
+  private boolean hasDirtyValue(
+      Map.Entry<Object, EntityEntry> entity, BiPredicate<Type, Object> counts) {
     Object[] loaded = entity.getValue().getLoadedState(); // null if the entity is read-only
     if (loaded == null || entity.getValue().getStatus() != Status.MANAGED) {
       return false;
@@ -95,7 +111,7 @@ final class OrmSession {
       return dirty != null
           && IntStream.of(dirty)
               .filter(i -> !isNewEmptyCollection(types[i], loaded[i], values[i]))
-              .anyMatch(i -> equalsItsCopy(types[i], values[i]));
+              .anyMatch(i -> counts.test(types[i], values[i]));
     } catch (RuntimeException unsavedReference) {
       return true;
     }

@@ -32,6 +32,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   private Throwable exception;
   private boolean hasFallenBack;
   private long listenersAtException;
+  private List<OrmSession> sessionsAtFlush = List.of();
   private List<OrmSession> sessionsAtReturn = List.of();
   private boolean wasSuspended;
   private boolean hasOwnTimeout;
@@ -87,11 +88,16 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
     exception = null;
   }
 
+  /** The handler has returned, and its advice now resumes. */
+  void noteFlush() {
+    sessionsAtFlush = sessions();
+  }
+
   /** The handler and all of its advice have returned, and Spring MVC now makes the response. */
   void noteReturn() {
     hasFallenBack = exception != null;
     if (!status.isRollbackOnly()) {
-      sessionsAtReturn = sessions();
+      sessionsAtReturn = sessionsAtFlush.isEmpty() ? sessions() : sessionsAtFlush;
       for (OrmSession session : sessionsAtReturn) {
         session.watch();
       }
