@@ -17,7 +17,7 @@ import (
 type AtMostOnce struct {
 	options    Options
 	log        logger
-	store      sharedStore
+	store      store
 	background background
 	turns      turns
 	running    atomic.Int64 // the calls of serve with a key that have not returned
@@ -42,7 +42,7 @@ func New(keys *sql.DB, options Options) *AtMostOnce {
 	once := &AtMostOnce{
 		options: options,
 		log:     log,
-		store: sharedStore{
+		store: store{
 			connections: connections{pool: keys, log: log},
 			timeout:     options.DatabaseTimeout,
 			seats:       seats{rows: map[sizedPool]*seatRow{}},
@@ -172,9 +172,8 @@ func (once *AtMostOnce) refuseMissingKey(r *http.Request) reply {
 		"key_format": "text",
 	})
 	var refusal reply
-	store := once.store.forRequest(r)
-	err := store.withRetries(timeToOpen, func(timeout time.Duration) (err error) {
-		refusal, err = store.callForReply(timeout, openKey, request)
+	err := once.store.withRetries(timeToOpen, func(timeout time.Duration) (err error) {
+		refusal, err = once.store.callForReply(timeout, openKey, request)
 		return err
 	})
 	if err != nil {

@@ -31,7 +31,7 @@ func (s *store) mayEndCommit(usesLibPq bool) bool {
 
 // limitWait lets Options.DatabaseTimeout end the wait of a request, where it may not end the
 // commit. The limit allows for one statement before that commit.
-func (s *sharedStore) limitWait(
+func (s *store) limitWait(
 	request context.Context, keyWait time.Duration,
 ) (context.Context, context.CancelFunc) {
 	if s.timeout <= 0 || s.lacksStandby.Load() {
@@ -41,7 +41,7 @@ func (s *sharedStore) limitWait(
 }
 
 // longestKeyWait is for a whole claim, which can wait first in this process and then in PostgreSQL.
-func (s *sharedStore) longestKeyWait() time.Duration {
+func (s *store) longestKeyWait() time.Duration {
 	if found := s.installation.Load(); found != nil {
 		return 2 * found.waitLimit
 	}

@@ -37,13 +37,11 @@ type connections struct {
 
 // query takes the connection itself. The pool's own QueryRow can repeat a statement in silence,
 // and does not tell a lost reply from a server that it has never reached.
-func (c *connections) query(
-	values context.Context, p patience, statement string, arguments, columns []any,
-) error {
+func (c *connections) query(p patience, statement string, arguments []any, columns ...any) error {
 	if p.timeout <= 0 { // a job in the background has used up its time
 		return &databaseError{cause: errNoReply}
 	}
-	connection, err := c.takeOrReconnect(values, p.timeout)
+	connection, err := c.takeOrReconnect(context.Background(), p.timeout)
 	if err != nil {
 		return err
 	}

@@ -11,18 +11,20 @@ import (
 
 // A Database is the value of [Rules.Atomic]. Make one with [SQL] or [Pgx].
 type Database interface {
-	beginForKey(keys *store, timeout time.Duration) (*session, error)
+	beginForKey(values *lentValues, keys *store, timeout time.Duration) (*session, error)
 }
 
 // DB is a pool of the application, whose transactions have the type Tx. Make it once, and share it
 // between [Options.Routes] and your handlers.
 type DB[Tx any] struct {
-	begin    func(keys *store, timeout time.Duration) (*session, error)
+	begin    func(values *lentValues, keys *store, timeout time.Duration) (*session, error)
 	transact func(context.Context, func(Tx) error) error // an ordinary transaction
 }
 
-func (db *DB[Tx]) beginForKey(keys *store, timeout time.Duration) (*session, error) {
-	return db.begin(keys, timeout)
+func (db *DB[Tx]) beginForKey(
+	values *lentValues, keys *store, timeout time.Duration,
+) (*session, error) {
+	return db.begin(values, keys, timeout)
 }
 
 // InTx runs work in a transaction, and undoes its writes if it panics or returns an error, which
@@ -42,7 +44,7 @@ func (db *DB[Tx]) beginForKey(keys *store, timeout time.Duration) (*session, err
 //   - Above READ COMMITTED, each call sees the snapshot from when the key was claimed.
 //   - Other connections cannot see your rows yet, so write emails and jobs to an outbox table.
 //
-// The pool's hooks get the context's values as they were when the key was claimed. Once the client
+// The pool's hooks run when the key is claimed, with the values of that context. Once the client
 // has gone, the request fails if no call succeeds for 30 minutes.
 //
 // InTx takes the request, because a context such as *gin.Context would not lead to the key.
@@ -64,8 +66,8 @@ func (db *DB[Tx]) InTx(r *http.Request, work func(Tx) error) error {
 // unless it has only one.
 func SQL(pool *sql.DB, options *sql.TxOptions) *DB[*sql.Tx] {
 	return &DB[*sql.Tx]{
-		begin: func(keys *store, timeout time.Duration) (*session, error) {
-			return beginSQL(keys, timeout, pool, options)
+		begin: func(values *lentValues, keys *store, timeout time.Duration) (*session, error) {
+			return beginSQL(values, keys, timeout, pool, options)
 		},
 		transact: func(ctx context.Context, work func(*sql.Tx) error) error {
 			tx, err := pool.BeginTx(ctx, options)
@@ -90,8 +92,8 @@ func Pgx[Tx nativeTx[Row, Tag], Row nativeRow, Tag any](
 	begin func(context.Context) (Tx, error),
 ) *DB[Tx] {
 	return &DB[Tx]{
-		begin: func(keys *store, timeout time.Duration) (*session, error) {
-			return beginPgx[Tx, Row, Tag](keys, timeout, begin)
+		begin: func(values *lentValues, keys *store, timeout time.Duration) (*session, error) {
+			return beginPgx[Tx, Row, Tag](values, keys, timeout, begin)
 		},
 		transact: func(ctx context.Context, work func(Tx) error) error {
 			tx, err := begin(ctx)

@@ -139,7 +139,9 @@ func (e *exchange) open(
 		e.once.logEmptyBody(r)
 	}
 
-	holder := e.newHolder(r, report, rules, opening{
+	values := &lentValues{Context: context.WithoutCancel(r.Context())}
+	defer values.areGone.Store(true)
+	holder := e.newHolder(r, values, report, rules, opening{
 		sender:       from,
 		Key:          keyOf(r),
 		KeyFormat:    "text",
@@ -170,20 +172,20 @@ func (e *exchange) open(
 }
 
 func (e *exchange) newHolder(
-	r *http.Request, report reporter, rules Rules, request opening,
+	r *http.Request, values *lentValues, report reporter, rules Rules, request opening,
 ) holder {
-	once, store := e.once, e.once.store.forRequest(r)
+	once := e.once
 	if rules.TTL != 0 {
 		request.TTL = fmt.Sprintf("%f seconds", rules.TTL.Seconds())
 	}
 	if rules.Atomic == nil {
 		request.Attempt = randomUUID()
 		return &attempt{
-			store: store, background: &once.background, report: report, opening: request,
+			store: &once.store, background: &once.background, report: report, opening: request,
 		}
 	}
 	t := &transaction{
-		store: store, turns: &once.turns, report: report, opening: request,
+		store: &once.store, values: values, turns: &once.turns, report: report, opening: request,
 		database: rules.Atomic, cancelHandler: e.hangUp.cancel, caller: make(chan struct{}, 1),
 	}
 	t.deadline, _ = r.Context().Deadline()

@@ -47,7 +47,7 @@ func (s *store) withRetries(limit time.Duration, try func(time.Duration) error) 
 	}
 }
 
-func (s *sharedStore) timeoutOr(fallback time.Duration) time.Duration {
+func (s *store) timeoutOr(fallback time.Duration) time.Duration {
 	if s.timeout > 0 {
 		return s.timeout
 	}

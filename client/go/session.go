@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync/atomic"
 	"time"
 )
 
@@ -28,6 +29,20 @@ type session struct {
 	isDiscarded, isSilent bool
 }
 
+// lentValues is a context without an end, which has the request's values only during the claim.
+// Later statements can outlive the router, which then gives its own values to another request.
+type lentValues struct {
+	context.Context
+	areGone atomic.Bool
+}
+
+func (v *lentValues) Value(key any) any {
+	if v.areGone.Load() {
+		return nil
+	}
+	return v.Context.Value(key)
+}
+
 type nativeRow interface{ Scan(...any) error }
 
 // nativeTx has the methods of pgx.Tx that we call.
@@ -39,19 +54,19 @@ type nativeTx[Row nativeRow, Tag any] interface {
 }
 
 func beginSQL(
-	keys *store, timeout time.Duration, pool *sql.DB, options *sql.TxOptions,
+	values *lentValues, keys *store, timeout time.Duration, pool *sql.DB, options *sql.TxOptions,
 ) (*session, error) {
 	leaveSeat := keys.seats.take(pool, timeout)
 	if leaveSeat == nil {
 		return nil, withAdviceAboutPool(&databaseError{cause: noConnectionWithin(timeout)})
 	}
 	from := connections{pool: pool, log: keys.connections.log}
-	connection, err := from.takeOrReconnect(keys.values, timeout)
+	connection, err := from.takeOrReconnect(values, timeout)
 	if err != nil {
 		leaveSeat()
 		return nil, withAdviceAboutPool(err)
 	}
-	s := &session{values: keys.values, log: from.log, usesLibPq: usesLibPq(pool)}
+	s := &session{values: values, log: from.log, usesLibPq: usesLibPq(pool)}
 	s.socket, s.interrupt = socketOf(driverConnectionOf(connection)), interrupterOf(connection)
 	s.release = func() {
 		if s.isDiscarded {
@@ -90,9 +105,9 @@ func beginSQL(
 }
 
 func beginPgx[Tx nativeTx[Row, Tag], Row nativeRow, Tag any](
-	keys *store, timeout time.Duration, begin func(context.Context) (Tx, error),
+	values *lentValues, keys *store, timeout time.Duration, begin func(context.Context) (Tx, error),
 ) (*session, error) {
-	s := &session{values: keys.values, log: keys.connections.log, release: func() {}}
+	s := &session{values: values, log: keys.connections.log, release: func() {}}
 	s.interrupt = func() {}
 	ctx, cancel := context.WithTimeout(s.values, timeout)
 	defer cancel()

@@ -3,7 +3,6 @@
 package idempotency
 
 import (
-	"context"
 	"database/sql"
 	"encoding/json"
 	"errors"
@@ -56,24 +55,13 @@ type installation struct {
 	errorURL     string
 }
 
-// A store runs the statements of one request.
 type store struct {
-	*sharedStore
-	values context.Context // for the hooks of the pools, which may choose a tenant. It never ends.
-}
-
-type sharedStore struct {
 	connections      connections
 	seats            seats
 	timeout          time.Duration // Options.DatabaseTimeout
 	installation     atomic.Pointer[installation]
 	refusesMarkFirst atomic.Bool // the database is older than 1.7
 	lacksStandby     atomic.Bool // the latest reply said that commits wait for no standby
-	hidesValues      atomic.Bool // with those, the pool for keys chooses a role without our grants
-}
-
-func (s *sharedStore) forRequest(r *http.Request) *store {
-	return &store{sharedStore: s, values: context.WithoutCancel(r.Context())}
 }
 
 const (
@@ -177,27 +165,11 @@ func (s *store) call(
 	if statement == openKey || statement == markKey {
 		allowed.keyWait = found.waitLimit
 	}
-	err = s.query(allowed, found.qualify(statement), arguments, columns...)
+	err = s.connections.query(allowed, found.qualify(statement), arguments, columns...)
 	if haveMoved(err) {
 		s.installation.Store(nil)
 	}
 	return found, found.explain(err)
-}
-
-// query runs on the pool for keys. That pool may be a copy of the application's, whose hook
-// switches to the request's role. If that role lacks our grants, we fall back on the login.
-func (s *store) query(p patience, statement string, arguments []any, columns ...any) error {
-	if !s.hidesValues.Load() {
-		err := s.connections.query(s.values, p, statement, arguments, columns)
-		if !hasState(err, "42501") {
-			return err
-		}
-	}
-	err := s.connections.query(context.Background(), p, statement, arguments, columns)
-	if err == nil {
-		s.hidesValues.Store(true)
-	}
-	return err
 }
 
 func (s *store) knownInstallation(timeout time.Duration) (*installation, error) {
@@ -214,7 +186,7 @@ func (s *store) knownInstallation(timeout time.Duration) (*installation, error) 
 func (s *store) findInstallation(timeout time.Duration) (*installation, error) {
 	var found installation
 	allowed := patience{timeout: timeout}
-	err := s.query(allowed, findSchema, nil, &found.schema, &found.role)
+	err := s.connections.query(allowed, findSchema, nil, &found.schema, &found.role)
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, errors.New("the database lacks the functions of pg_idempotency. " +
 			"Install or update them: migrations/migrate portable DATABASE --schema idempotency")
@@ -224,7 +196,7 @@ func (s *store) findInstallation(timeout time.Duration) (*installation, error) {
 
 	var milliseconds int64
 	var lacksStandby bool
-	err = s.query(allowed, found.qualify(readSettings), nil,
+	err = s.connections.query(allowed, found.qualify(readSettings), nil,
 		&milliseconds, &found.errorURL, &lacksStandby)
 	s.lacksStandby.Store(lacksStandby)
 	found.waitLimit = time.Duration(milliseconds) * time.Millisecond

@@ -20,7 +20,8 @@ type transaction struct {
 	report   reporter
 	opening  opening
 	database Database
-	deadline time.Time // of the request, or zero
+	values   *lentValues // for the hooks of its pool, which may choose a tenant
+	deadline time.Time   // of the request, or zero
 
 	cancelHandler context.CancelFunc
 	watchdog      watchdog
@@ -115,7 +116,7 @@ func (t *transaction) tryToOpen(timeout time.Duration, previous any) (opened rep
 	if t.installation, err = t.store.knownInstallation(timeout); err != nil {
 		return reply{}, err
 	}
-	t.session, err = t.database.beginForKey(t.store, t.timeToBegin(timeout))
+	t.session, err = t.database.beginForKey(t.values, t.store, t.timeToBegin(timeout))
 	if err != nil {
 		return reply{}, err
 	}

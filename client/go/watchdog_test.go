@@ -13,7 +13,7 @@ import (
 func openTransaction(cancelHandler context.CancelFunc) (*transaction, chan struct{}) {
 	released := make(chan struct{})
 	return &transaction{
-		store:         &store{sharedStore: &sharedStore{}},
+		store:         &store{},
 		report:        reporter{log: logger{slog.New(slog.NewTextHandler(io.Discard, nil))}},
 		cancelHandler: cancelHandler,
 		caller:        make(chan struct{}, 1),

@@ -23,12 +23,12 @@ import (
 type tenantKey struct{}
 
 // poolForTenants has one connection, whose setting follows the context's tenant if there is one.
-func poolForTenants(t *testing.T, setting string, onMissing error) *pgxpool.Pool {
+func poolForTenants(t *testing.T, setting string) *pgxpool.Pool {
 	config := must(pgxpool.ParseConfig("dbname=shop pool_max_conns=1"))
 	config.PrepareConn = func(ctx context.Context, connection *pgx.Conn) (bool, error) {
 		tenant, isKnown := ctx.Value(tenantKey{}).(string)
 		if !isKnown {
-			return true, onMissing
+			return true, nil
 		}
 		_, err := connection.Exec(ctx, "SELECT set_config($1, $2, false)", setting, tenant)
 		return true, err
@@ -48,7 +48,7 @@ func (s *shop) serveTenants(handler http.HandlerFunc) *shop {
 func TestKeyKeepsTheTenantThatAHookOfThePoolChooses(t *testing.T) {
 	const query = "SELECT current_setting('app.tenant')"
 	var tenant string
-	pool := poolForTenants(t, "app.tenant", nil)
+	pool := poolForTenants(t, "app.tenant")
 	native := idempotency.Pgx(pool.Begin)
 	standard := idempotency.SQL(stdlib.OpenDBFromPool(pool), nil)
 	for db, read := range map[idempotency.Database]func(*http.Request) error{
@@ -75,18 +75,52 @@ func TestKeyKeepsTheTenantThatAHookOfThePoolChooses(t *testing.T) {
 }
 
 func TestPoolForKeysCanHaveTheHookOfTheApplication(t *testing.T) {
-	for name, pool := range map[string]*pgxpool.Pool{
-		"which needs a tenant":         poolForTenants(t, "app.tenant", errors.New("no tenant")),
-		"whose role may not use a key": poolForTenants(t, "role", nil),
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := newShopOn(t, stdlib.OpenDBFromPool(pool), idempotency.Options{})
-			s.serveTenants(created)
-			for _, isReplay := range []bool{false, true} {
-				got := s.post("/", s.key, "", "Tenant", "pg_monitor")
-				expect(t, "response", []any{got.status, got.isReplay}, []any{201, isReplay})
-			}
+	s := newShopOn(t, stdlib.OpenDBFromPool(poolForTenants(t, "role")), idempotency.Options{})
+	s.serveTenants(created)
+	for _, isReplay := range []bool{false, true} {
+		got := s.post("/", s.key, "", "Tenant", "pg_monitor") // that role may not use a key
+		expect(t, "response", []any{got.status, got.isReplay}, []any{201, isReplay})
+	}
+}
+
+// A lateReader counts the hooks and statements that still see the tenant after the handler.
+type lateReader struct {
+	hasReturned atomic.Bool
+	reads       atomic.Int32
+}
+
+func (l *lateReader) read(ctx context.Context, _ *pgx.Conn) error {
+	if l.hasReturned.Load() && ctx.Value(tenantKey{}) != nil {
+		l.reads.Add(1)
+	}
+	return nil
+}
+
+func (l *lateReader) TraceQueryStart(
+	ctx context.Context, connection *pgx.Conn, _ pgx.TraceQueryStartData,
+) context.Context {
+	l.read(ctx, connection)
+	return ctx
+}
+
+func (*lateReader) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+// By then, Gin, Echo and chi have given their part of those values to another request.
+func TestDriverGetsNoValuesOfTheRequestAfterItsHandler(t *testing.T) {
+	late := new(lateReader)
+	config := must(pgx.ParseConfig("dbname=shop"))
+	config.Tracer = late
+	pool := stdlib.OpenDB(*config, stdlib.OptionResetSession(late.read))
+	defer pool.Close()
+	for _, rules := range []idempotency.Rules{{}, {Atomic: idempotency.SQL(pool, nil)}} {
+		late.hasReturned.Store(false)
+		s := newShopOn(t, pool, withRules(rules))
+		s.serveTenants(func(w http.ResponseWriter, r *http.Request) {
+			created(w, r)
+			late.hasReturned.Store(true)
 		})
+		expect(t, "status", s.post("/", s.key, "", "Tenant", "a").status, 201)
+		expect(t, "late reads", late.reads.Swap(0), int32(0))
 	}
 }
 
