@@ -113,11 +113,14 @@ COMMENT ON FUNCTION @extschema@.idempotency_add_message_principal IS
 -- The next two bodies are standard SQL (RETURN), so PostgreSQL resolves their names at creation,
 -- and they survive a renaming of our schema. Each is a single expression, which the planner puts
 -- into the caller's statement. A subquery would be planned again at every call.
+--
+-- We read the outcome through JSON, because (...).outcome would depend on a column of the result's
+-- type in the SQL-only installation. Citus takes that for a cycle, and refuses every GRANT.
 CREATE FUNCTION @extschema@.idempotency_begin_message(
   key uuid, consumer text, payload_sha256 bytea, ttl interval)
 RETURNS text
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
-RETURN @extschema@.idempotency_restore_principal((
+RETURN @extschema@.idempotency_restore_principal(pg_catalog.row_to_json(
   @extschema@.idempotency_begin(
     CASE
       WHEN @extschema@.idempotency_has_keys('@extschema@'::pg_catalog.regnamespace,
@@ -128,7 +131,7 @@ RETURN @extschema@.idempotency_restore_principal((
         @extschema@.idempotency_key(VARIADIC ARRAY['messages']))
     END,
     key, consumer, payload_sha256, ttl)
-  ).outcome);
+  ) ->> text 'outcome');
 
 COMMENT ON FUNCTION @extschema@.idempotency_begin_message IS
 'Internal: claims the key of a message, and returns the outcome of idempotency_begin.';
