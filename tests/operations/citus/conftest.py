@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import manual
 import psycopg
 import pytest
 
@@ -46,6 +47,8 @@ class Database:
             with self.connect(port, dbname="postgres") as server:
                 server.execute(f"CREATE ROLE {name} LOGIN CREATEROLE")
                 server.execute(f"CREATE DATABASE {name} OWNER {name}")
+                server.execute(f"REVOKE CONNECT ON DATABASE {name} FROM PUBLIC")
+            self.sql(manual.example("notice-schema"), port)
 
     def drop(self) -> None:
         for port in COORDINATOR, *WORKERS:

@@ -69,6 +69,7 @@ def session_of(database: Database, role: str) -> Session:
     """Logs in as a new member of the role."""
     name = f"{database.name}_member"
     database.sql(f"CREATE ROLE {name} LOGIN IN ROLE {role}")
+    database.sql(f"GRANT CONNECT ON DATABASE {database.name} TO {name}")
     return database.connect(user=name)
 
 
