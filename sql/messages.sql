@@ -42,11 +42,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_restore_principal IS
 
 -- The service's role may not read the table principals, but a stored key proves that its principal
 -- is there. After a renaming of our schema, the name below may be another role's, so we say false.
+-- Citus cannot run this query with a forced generic plan.
 CREATE FUNCTION @extschema@.idempotency_has_keys(home regnamespace, principal uuid)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET enable_seqscan = off
 SET jit = off
+SET plan_cache_mode = auto
 AS $$
 BEGIN
   IF home::oid IS DISTINCT FROM pg_catalog.to_regnamespace('@extschema@')::oid THEN

@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.9';
-SET LOCAL idempotency_migrate.portable_hash = '215b90711ee6530734093f1c808ee10a30d02944f11b8a6eb05e750a7f546598';
+SET LOCAL idempotency_migrate.portable_hash = '7dc6a7d221c8695869a7dd1ccf8ef94bca436a20832144a223dc0ff9776f712d';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -6860,11 +6860,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_restore_principal IS
 
 -- The service's role may not read the table principals, but a stored key proves that its principal
 -- is there. After a renaming of our schema, the name below may be another role's, so we say false.
+-- Citus cannot run this query with a forced generic plan.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_keys(home regnamespace, principal uuid)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET enable_seqscan = off
 SET jit = off
+SET plan_cache_mode = auto
 AS $$
 BEGIN
   IF home::oid IS DISTINCT FROM pg_catalog.to_regnamespace('@extschema@')::oid THEN
