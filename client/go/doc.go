@@ -27,8 +27,8 @@
 //   - A retry must send the same bytes, except for an upload's boundary and the formatting of JSON
 //     up to 1 MiB. A number with hundreds of digits can have a different fingerprint in Go than in
 //     PostgreSQL.
-//   - The hooks of the pool for keys never get the context's values, so they must not demand a
-//     tenant. Those of InTx's pool get the values only while the key is claimed.
+//   - Our statements carry the context's values only in InTx's pool, and only while the key is
+//     being claimed. So the hooks and tracers of both pools must accept a context without a tenant.
 //   - Middleware outside of ours sees an empty r.Pattern.
 //   - A client disconnect cancels the handler's context only in at-most-once mode, and only after a
 //     Flush. If the client disconnected before the first Flush, the handler gets 10 seconds to
