@@ -31,6 +31,7 @@ unset GCOV_PREFIX
 export PGHOST=$cluster PGPORT=5432 PGUSER=postgres
 
 test_that 'unit' "$build/tests/unit_tests"
+stop_autovacuum
 test_that 'regress and isolation' make -s -C "$copy/extension" installcheck
 IDEMPOTENCY_TEST_CONNINFO=$conninfo test_that 'integration' "$build/tests/integration_tests"
 IDEMPOTENCY_TEST_CONNINFO=$conninfo test_that 'boost' "$build/tests/boost_tests"

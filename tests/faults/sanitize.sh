@@ -60,6 +60,7 @@ no_report() {
 if want server || want client; then start_sanitized_server; else start_server; fi
 export IDEMPOTENCY_TEST_CONNINFO=$conninfo
 if want server; then
+  stop_autovacuum
   test_that 'regress and isolation, server' installcheck
   test_that 'generated JSON, server' /usr/bin/python3 tests/regress/random_json.py 10000
 fi

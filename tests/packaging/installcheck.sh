@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs make installcheck twice on a server with Debian's defaults. Prints a line per test.
+# Runs make installcheck twice on a server with Debian's default logins. Prints a line per test.
 # Called by tests/packaging/servers.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
@@ -24,6 +24,7 @@ test_nothing 'the roles of the tests start with regress_' "$(roles_without_the_p
 start_stock_server
 sudo -u postgres createuser --superuser "$USER"
 sql postgres 'ALTER ROLE postgres RENAME TO founder' # so that no test can rely on that name
+stop_autovacuum
 installcheck 'on a new server'
 
 sql postgres 'CREATE ROLE idempotency_app' 'CREATE ROLE idempotency_worker' \

@@ -79,6 +79,9 @@ start_server() { # [-c NAME=VALUE ...]
   conninfo=$(tests/support/cluster.sh start "$cluster" "$@")
   export PGHOST=$cluster PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 }
+# The cleanup leaves a partition to its next run if it waits 50 ms for a lock, and autovacuum can hold one on a catalog for that
+# long. So the SQL tests, which count the partitions of each run, go without it. The isolation test maintenance plays its part.
+stop_autovacuum() { sql postgres 'ALTER SYSTEM SET autovacuum = off' 'SELECT pg_reload_conf()' >/dev/null; }
 # Replaces the server with a new one that has Debian's defaults, and no role but postgres. PGHOST and PGPORT stand for the default
 # socket, so host=localhost needs a password. From then on, sudo is tests/support/stock/sudo.
 start_stock_server() {
