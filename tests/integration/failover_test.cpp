@@ -260,6 +260,21 @@ TEST_F(ConnectionLimit, MakesARequestWaitForABusyConnection) {
     expect_wait_for_busy_connection(limited, [] {});
 }
 
+TEST_F(ConnectionLimit, OfAPoolerMakesARequestWaitForABusyConnection) {
+    const std::pair<std::string, std::string> errors[] = {
+        {"08P01", "no more connections allowed (max_client_conn)"},
+        {"08P01", "client connections exceeded (max_db_client_connections)"},
+        {"08P01", "client connections exceeded (max_user_client_connections)"},
+        {"XX000", "Max client connections reached"},
+    };
+    for (const auto& error : errors) {
+        SCOPED_TRACE(error.second);
+        Proxy pooler(database.conninfo());
+        Pool limited(pooler.conninfo(), 4, {.acquire_timeout = std::chrono::minutes(1)});
+        expect_wait_for_busy_connection(limited, [&] { pooler.refuse_logins(error.first, error.second); });
+    }
+}
+
 TEST_F(FailedLogin, WithoutThePrivilegeWaitsForABusyConnection) {
     Pool limited(limited_conninfo(-1), 4, {.acquire_timeout = std::chrono::minutes(1)});
     expect_wait_for_busy_connection(

@@ -140,6 +140,18 @@ std::string Proxy::server_socket() const {
     return server_socket_;
 }
 
+void Proxy::refuse_logins(const std::string& sqlstate, const std::string& message) {
+    const std::string fields = std::string("SFATAL") + '\0' + 'C' + sqlstate + '\0' + 'M' + message + '\0' + '\0';
+    const std::uint32_t length = htonl(static_cast<std::uint32_t>(sizeof length + fields.size()));
+    const std::scoped_lock lock(mutex_);
+    refusal_.assign(1, 'E').append(reinterpret_cast<const char*>(&length), sizeof length).append(fields);
+}
+
+std::string Proxy::refusal() const {
+    const std::scoped_lock lock(mutex_);
+    return refusal_;
+}
+
 void Proxy::cut_at(Direction direction, int message) {
     cut_ = false;
     (direction == Direction::to_server ? to_server_left_ : to_client_left_) = message;
@@ -164,6 +176,13 @@ void Proxy::accept_connections() {
 }
 
 void Proxy::serve(int client) {
+    if (const std::string error = refusal(); !error.empty()) {
+        std::array<char, 1024> login{};
+        if (recv(client, login.data(), login.size(), 0) > 0) {
+            send(client, error.data(), error.size(), MSG_NOSIGNAL);
+        }
+        return;
+    }
     const int server = closed_on_exec(socket(AF_UNIX, SOCK_STREAM, 0));
     const sockaddr_un address = address_of(server_socket());
     if (connect(server, reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0) {

@@ -46,16 +46,21 @@ public:
     /// New connections get a wrong process id at their login, as they do from PgBouncer.
     void hide_process_ids() noexcept { hides_process_ids_ = true; }
 
+    /// New connections get this error at their login, as they do from a pooler.
+    void refuse_logins(const std::string& sqlstate, const std::string& message);
+
 private:
     void listen_on_unix_socket();
     void listen_on_tcp();
     void accept_connections();
     void serve(int client);
     [[nodiscard]] std::string server_socket() const;
+    [[nodiscard]] std::string refusal() const;
 
     std::filesystem::path folder_;
     mutable std::mutex mutex_;
     std::string server_socket_;
+    std::string refusal_;  ///< an ErrorResponse, or empty
     std::string conninfo_;
     int listening_ = -1;
     std::atomic<int> round_trips_{0};
