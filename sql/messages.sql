@@ -73,8 +73,21 @@ DECLARE
     'action', 'messages', 'fingerprint', pg_catalog.repeat('0', 64));
   lock_timeout text := pg_catalog.current_setting('lock_timeout');
   wait_timeout interval;
+  is_there boolean;
   opened record;
 BEGIN
+  -- After that claim, the extension would treat the consumer as an HTTP handler, which must not
+  -- write after its rollback. So it first looks up an unused key, which gives a 401 without the
+  -- principal. The SQL-only installation has no such rule, and cannot always see its principals.
+  IF EXISTS (SELECT FROM pg_catalog.pg_extension WHERE extname = 'pg_idempotency') THEN
+    EXECUTE pg_catalog.format(
+      'SELECT status IS NULL FROM %s.idempotency_find_request($1, $2)', home)
+    INTO is_there
+    USING principal, text '00000000-0000-7000-8000-000000000000';
+    IF is_there THEN
+      RETURN principal;
+    END IF;
+  END IF;
   -- The first message's row in principals is invisible until that message commits.
   IF lock_timeout = '0' THEN
     EXECUTE pg_catalog.format('SELECT %s.idempotency_setting($1)', home)

@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.9';
-SET LOCAL idempotency_migrate.portable_hash = '7dc6a7d221c8695869a7dd1ccf8ef94bca436a20832144a223dc0ff9776f712d';
+SET LOCAL idempotency_migrate.portable_hash = '4cd15b076ddf3db936dc8eb44218cf155421854081fc553356bebe2dbd066ee3';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -6891,8 +6891,21 @@ DECLARE
     'action', 'messages', 'fingerprint', pg_catalog.repeat('0', 64));
   lock_timeout text := pg_catalog.current_setting('lock_timeout');
   wait_timeout interval;
+  is_there boolean;
   opened record;
 BEGIN
+  -- After that claim, the extension would treat the consumer as an HTTP handler, which must not
+  -- write after its rollback. So it first looks up an unused key, which gives a 401 without the
+  -- principal. The SQL-only installation has no such rule, and cannot always see its principals.
+  IF EXISTS (SELECT FROM pg_catalog.pg_extension WHERE extname = 'pg_idempotency') THEN
+    EXECUTE pg_catalog.format(
+      'SELECT status IS NULL FROM %s.idempotency_find_request($1, $2)', home)
+    INTO is_there
+    USING principal, text '00000000-0000-7000-8000-000000000000';
+    IF is_there THEN
+      RETURN principal;
+    END IF;
+  END IF;
   -- The first message's row in principals is invisible until that message commits.
   IF lock_timeout = '0' THEN
     EXECUTE pg_catalog.format('SELECT %s.idempotency_setting($1)', home)

@@ -44,6 +44,8 @@ MENTIONS = {
     "idempotency_check_statement: idempotency_check_by_name(boolean",
     "idempotency_check_statement: idempotency_check_deferred(",
 }
+# Both installations have this call, but only the extension reaches it.
+EXTENSION_ONLY = {"idempotency_add_message_principal: idempotency_find_request($1, $2"}
 
 
 class Observed(NamedTuple):
@@ -100,6 +102,8 @@ def test_each_call_in_the_catalog_was_checked(observed: Observed) -> None:
         routines = session.execute(
             "SELECT proname, prosrc FROM pg_proc WHERE pronamespace = 'ours'::regnamespace"
         ).fetchall()
+        extension = session.execute("SELECT FROM pg_extension WHERE extname = 'pg_idempotency'")
+        unreached = MENTIONS if extension.rowcount else MENTIONS | EXTENSION_ONLY
     seen = set(re.findall(f"LOG:  call: ours{CALL}", observed.log))
     missed = [
         f"{caller}: {call}"
@@ -108,4 +112,4 @@ def test_each_call_in_the_catalog_was_checked(observed: Observed) -> None:
         if not any(logged.startswith(call) for logged in seen)
     ]
     assert seen
-    assert set(missed) <= MENTIONS, "\n".join(set(missed) - MENTIONS)
+    assert set(missed) <= unreached, "\n".join(set(missed) - unreached)

@@ -28,6 +28,16 @@ SELECT pg_temp.deliver('1'), pg_temp.deliver('1');
 SELECT action FROM idempotency_keys WHERE principal_id = idempotency_key('messages');
 ROLLBACK;
 
+-- Nor does it count as an HTTP handler, which must not write after its rollback.
+CREATE TEMPORARY TABLE dead_letters (id text);
+BEGIN;
+INSERT INTO principals (id) VALUES (idempotency_key('messages'));
+SELECT pg_temp.deliver('1');
+ROLLBACK AND CHAIN;
+INSERT INTO dead_letters VALUES ('1');
+COMMIT;
+TABLE dead_letters;
+
 -- If the principal cannot be added, the message does not run, and the error says which row it needs.
 BEGIN;
 SET LOCAL client_min_messages = error;
