@@ -73,13 +73,16 @@ DECLARE
     'action', 'messages', 'fingerprint', pg_catalog.repeat('0', 64));
   lock_timeout text := pg_catalog.current_setting('lock_timeout');
   wait_timeout interval;
+  -- The extension lacks this function. The caller may be unable to read pg_extension.
+  is_extension boolean :=
+    pg_catalog.to_regproc(pg_catalog.format('%s.idempotency_has_principal', home)) IS NULL;
   is_there boolean;
   opened record;
 BEGIN
   -- After that claim, the extension would treat the consumer as an HTTP handler, which must not
   -- write after its rollback. So it first looks up an unused key, which gives a 401 without the
   -- principal. The SQL-only installation has no such rule, and cannot always see its principals.
-  IF EXISTS (SELECT FROM pg_catalog.pg_extension WHERE extname = 'pg_idempotency') THEN
+  IF is_extension THEN
     EXECUTE pg_catalog.format(
       'SELECT status IS NULL FROM %s.idempotency_find_request($1, $2)', home)
     INTO is_there

@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.9';
-SET LOCAL idempotency_migrate.portable_hash = '4cd15b076ddf3db936dc8eb44218cf155421854081fc553356bebe2dbd066ee3';
+SET LOCAL idempotency_migrate.portable_hash = '17f4955767f1604fdf2cfdc0904a1eac1c33a42e99f0c553a8637afef26aa033';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -6891,13 +6891,16 @@ DECLARE
     'action', 'messages', 'fingerprint', pg_catalog.repeat('0', 64));
   lock_timeout text := pg_catalog.current_setting('lock_timeout');
   wait_timeout interval;
+  -- The extension lacks this function. The caller may be unable to read pg_extension.
+  is_extension boolean :=
+    pg_catalog.to_regproc(pg_catalog.format('%s.idempotency_has_principal', home)) IS NULL;
   is_there boolean;
   opened record;
 BEGIN
   -- After that claim, the extension would treat the consumer as an HTTP handler, which must not
   -- write after its rollback. So it first looks up an unused key, which gives a 401 without the
   -- principal. The SQL-only installation has no such rule, and cannot always see its principals.
-  IF EXISTS (SELECT FROM pg_catalog.pg_extension WHERE extname = 'pg_idempotency') THEN
+  IF is_extension THEN
     EXECUTE pg_catalog.format(
       'SELECT status IS NULL FROM %s.idempotency_find_request($1, $2)', home)
     INTO is_there

@@ -38,6 +38,14 @@ INSERT INTO dead_letters VALUES ('1');
 COMMIT;
 TABLE dead_letters;
 
+-- A principal that is there is also found on a server that hides its extensions.
+BEGIN;
+INSERT INTO principals (id) VALUES (idempotency_key('messages'));
+REVOKE SELECT ON pg_extension FROM PUBLIC;
+SET LOCAL ROLE idempotency_app;
+SELECT pg_temp.deliver('1');
+ROLLBACK;
+
 -- If the principal cannot be added, the message does not run, and the error says which row it needs.
 BEGIN;
 SET LOCAL client_min_messages = error;
