@@ -53,8 +53,9 @@ struct PoolOptions {
 ///   default spares a server that is only slow to read, so it is off while a COPY or more than 16 MB is being sent.
 ///   If you send large statements or pipelines through libpq's own functions, choose a tcp_user_timeout yourself.
 /// - Over TLS, use a libpq from August 2025 or later. In older ones, a large write can fail with "bad length".
-/// - If a further login is refused or times out, acquire() waits for a connection that is in use. If PostgreSQL is
-///   down or cannot be reached, acquire() fails at once. To tell the two apart, the pool repeats a failed login once.
+/// - If a further login times out, or is refused for a connection limit, a password or a privilege, acquire() waits
+///   for a connection that is in use. After most other errors, as when PostgreSQL is down, it fails at once. To tell
+///   the two apart, the pool repeats a failed login once.
 /// - Once an AtMostOnce has got past a read-only connection, each Pool of the process replaces its older connections.
 /// - After fork(), the child opens its own connections. Do not fork inside of a handler or a transaction.
 class IDEMPOTENCY_EXPORT Pool final : public ConnectionSource {
