@@ -298,11 +298,11 @@ test_that the_template_updates prints 'nothing to do' migrations/migrate up "dbn
 test_that the_keys_outlive_that_update replays idempotency
 
 sql "$database" "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RETURNS text
-  LANGUAGE sql AS \$\$SELECT '1.10'\$\$" 'COMMENT ON FUNCTION idempotency.idempotency_version IS NULL' \
+  LANGUAGE sql AS \$\$SELECT '1.100'\$\$" 'COMMENT ON FUNCTION idempotency.idempotency_version IS NULL' \
   "ALTER DOMAIN idempotency.idempotency_installed_version
-    RENAME CONSTRAINT \"$(sql "$database" 'SELECT idempotency.idempotency_version()')\" TO \"1.10\""
+    RENAME CONSTRAINT \"$(sql "$database" 'SELECT idempotency.idempotency_version()')\" TO \"1.100\""
 by_driver >/dev/null
-test_that an_older_template_keeps_newer_functions is 1.10 "$database" 'SELECT idempotency.idempotency_version()'
+test_that an_older_template_keeps_newer_functions is 1.100 "$database" 'SELECT idempotency.idempotency_version()'
 by_driver postgres >/dev/null
 test_that the_template_keeps_the_installation_that_it_finds is 0 "$database" "$has_extension"
 

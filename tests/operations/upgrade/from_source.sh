@@ -63,6 +63,7 @@ replay="SELECT outcome, response_status FROM idempotency_begin($principal, '$(ke
 
 before_1_0=99940bd
 declare -A services_of=([b812986f]=1.8 [d16cb637]=1.8 [f4cc8dc6]=1.7 [b7ec617f]=1.5 [d577f8f5]=1.5 [24e096da]=1.4 [2a03edb]=1.3 [19745f7]=1.2)
+services_since() { [ -n "$services" ] && [ "${services#1.}" -ge "$1" ]; } # MINOR-VERSION
 [ $# != 0 ] || set -- b812986f d16cb637 f4cc8dc6 b7ec617f d577f8f5 24e096da 2a03edb 19745f7 66b7b13 $before_1_0
 for commit in "$@"; do
   services=${services_of[$commit]:-}
@@ -88,7 +89,7 @@ for commit in "$@"; do
     done
   fi
   calls="BEGIN; $begin; ROLLBACK; $replay"
-  [[ $services != 1.[3-9] ]] || calls+="; BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK"
+  ! services_since 3 || calls+="; BEGIN; $open_and_close; ROLLBACK; BEGIN; $add_a_user; ROLLBACK"
   pools=(plain ${services:+portable})
   for database in "${pools[@]}"; do
     open_pooled_session "$database"
@@ -137,9 +138,9 @@ for commit in "$@"; do
   fi
   for database in "${pools[@]}"; do
     test_that "$commit, $database: a pooled session goes on" pooled_session_says "$(cat "$work/answers-$database")" "$database" "$calls"
-    [[ $services != 1.[4-9] ]] || test_that "$commit, $database: it closes the claim of a new session" two_versions_serve_one_request "$database"
+    ! services_since 4 || test_that "$commit, $database: it closes the claim of a new session" two_versions_serve_one_request "$database"
   done
-  if [[ $services == 1.[3-9] ]]; then
+  if services_since 3; then
     migrations/migrate portable dbname=plain >/dev/null
     test_that "$commit: it goes on after a switch to the SQL-only installation" pooled_session_says "$(cat "$work/answers-plain")" plain "$calls"
   fi
