@@ -85,6 +85,13 @@ NEWER_SYNTAX = {
     "a variable of bash 4": r"\$\{?(BASHPID|EPOCHSECONDS|EPOCHREALTIME|SRANDOM)\b",
     "an operator of bash 4": r" \|& |&>>|;;&|;&$|\[\[? -v |\bexec \{\w+\}|\{\d+\.\.\d+\.\.\d+\}",
     "an option of bash 4": r"\bwait -n|\bread -\w*[Ni]|\b(globstar|lastpipe|inherit_errexit)\b",
+    "printf -v, which in bash 3.2 unsets its variable if the text is empty": (
+        r"^(?:(?! # ).)*\bprintf -v"
+    ),
+    "an empty alternative, which macOS refuses": (
+        r"""\b(grep|sed) (-\w+ )*-\w*E\w* (-?\w+ )*(?P<quote>['"])"""
+        r"(\||((?!(?P=quote)).)*(?<!\\)(\(\||\|[|)]|\|(?P=quote)))"
+    ),
     "a format of GNU's date": r"\bdate .*%\d?N",
     "a count of GNU's head": r"\bhead -n ?-",
     "an expression of GNU's sed": r"\bsed .*('0,/|\\[sSwWbUL+?][/ ]|/I[gp]?')",
@@ -216,6 +223,12 @@ def test_recipes_are_portable(goal: str) -> None:
         "declare -A commits",
         "echo ${name,,}",
         "wait -n",
+        "printf -v schema %b ''",
+        "grep -qvxE 'extension|' file",
+        "grep -qvxE '|extension' file",
+        'grep -E "a||b" file',
+        "sed -n -E 's/(a|)b//p' file",
+        "grep -E -m 1 '(|a)b' file",
         "setsid server &",
         "realpath -m build",
         "sed -i s/a/b/ file",
