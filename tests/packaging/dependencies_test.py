@@ -127,6 +127,38 @@ def test_one_message_names_all_that_is_missing(machine: Machine, manager: str, l
     assert machine.calls_of(manager) == []
 
 
+def test_the_lines_for_homebrew_put_its_server_on_the_path(machine: Machine) -> None:
+    keg = machine.folder / "postgresql@17"
+    (keg / "bin").mkdir(parents=True)
+    (keg / "bin/pg_config").symlink_to(PG_CONFIG)
+    machine.add("brew", f'[ "$1" != --prefix ] || echo "{machine.folder}/$2"')
+    del machine.environment["PG_CONFIG"]
+    lines = [line for line in machine.provide().stderr.splitlines() if "brew " in line]
+    assert "  brew install postgresql@17" in lines
+    script = "\n".join([*lines, "tests/support/packages.sh"])
+    subprocess.run(["bash", "-ec", script], cwd=ROOT, env=machine.environment, check=True)
+
+
+def test_homebrews_libpq_is_not_taken_for_a_server(machine: Machine) -> None:
+    machine.add("initdb")
+    machine.add("pg_config", f'[ "$1" = --bindir ] && echo {machine.folder} || {PG_CONFIG} "$1"')
+    del machine.environment["PG_CONFIG"]
+    assert "a server of PostgreSQL" in machine.provide().stderr
+
+
+def test_boost_may_be_where_only_cmake_looks(machine: Machine) -> None:
+    # These options hide this machine's own Boost.
+    machine.add("c++", '/usr/bin/c++ -nostdinc "$@"')
+    machine.add("cmake", '/usr/bin/cmake "$@" -DCMAKE_IGNORE_PATH=/usr/include')
+    assert "the headers of Boost" in machine.provide("libboost-dev").stderr
+
+    prefix = machine.folder / "homebrew"
+    (prefix / "include/boost").mkdir(parents=True)
+    (prefix / "include/boost/version.hpp").touch()
+    machine.environment["CMAKE_PREFIX_PATH"] = str(prefix)
+    assert machine.provide("libboost-dev").stderr == ""
+
+
 def test_a_user_whom_sudo_refuses_gets_the_message(machine: Machine) -> None:
     machine.add_apt()
     machine.add("sudo", "exit 1")
@@ -186,6 +218,13 @@ def test_a_throw_away_server_copies_only_what_starts_it(cluster: Path) -> None:
         if path.is_file() and not path.is_symlink() and not path.name.startswith("pg_idempotency")
     }
     assert copies <= {"initdb", "pg_config", "pg_ctl", "postgres"}
+
+
+def test_a_throw_away_server_gets_a_locale_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OSTYPE", "darwin24")
+    monkeypatch.delenv("LC_ALL", raising=False)
+    command = [str(ROOT / "tests/support/cluster.sh"), "as", "/", "printenv", "LC_ALL"]
+    assert subprocess.check_output(command, text=True) == "C\n"
 
 
 def test_make_check_refuses_a_server_without_pg_cron(machine: Machine) -> None:

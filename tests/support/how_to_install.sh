@@ -59,7 +59,12 @@ print_command() { # PACKAGE-MANAGER MISSING
     echo "With $1:"
     case $1 in
       apk) echo "  sudo apk add$names" ;;
-      brew) echo "  brew install$names" ;;
+      brew)
+        echo "  brew install$names"
+        # Homebrew does not put a formula with a version in its name on the PATH.
+        name=$(name_for brew postgresql-VERSION)
+        [[ $names != *"$name"* ]] || echo "  export PATH=\"\$(brew --prefix $name)/bin:\$PATH\""
+        ;;
       *) echo "  sudo $1 install$names" ;;
     esac
   fi
