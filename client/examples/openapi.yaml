@@ -210,7 +210,7 @@ components:
       name: Demo-Behaviour
       in: header
       required: false
-      description: Only with --demo. sleep=MS, status=NNN, error=40001, error=40P01, error=55P03 or error=once.
+      description: Only with --demo. sleep=MS, lock=N, status=NNN, error=40001, error=40P01, error=55P03 or error=once.
       schema: {type: string}
   headers:
     CorrelationId:

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import socket
 import subprocess
 import textwrap
@@ -417,3 +418,23 @@ def test_idle_connection_does_not_prevent_the_exit(program: Program, host: str) 
             idle.getresponse().read()
             service.process.terminate()
             assert service.process.wait(timeout=60) == 0
+
+
+# The story of make demo, on a busy machine.
+
+
+@pytest.mark.parametrize(
+    "delay",
+    [
+        'case "$*" in */slow.body*) touch "$0.met" ;; *) ! rm "$0.met" 2>&- || sleep 2 ;; esac',
+        'case "$*" in */one.body* | */two.body*) set -- -H Demo-Behaviour:sleep=1000 "$@" ;; esac',
+    ],
+    ids=["the retry starts late", "two calls at once are slow"],
+)
+def test_demo_passes_although(delay: str, tmp_path: Path) -> None:
+    curl = tmp_path / "curl"
+    curl.write_text(f'#!/bin/sh\n{delay}\nexec "{shutil.which("curl")}" "$@"\n')
+    curl.chmod(0o755)
+    environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    # With a terminal, the demo would go on to serve the shop.
+    subprocess.run([EXAMPLES / "demo.sh"], stdin=subprocess.DEVNULL, env=environment, check=True)

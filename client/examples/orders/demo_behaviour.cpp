@@ -3,6 +3,7 @@
 #include "demo_behaviour.hpp"
 
 #include <charconv>
+#include <limits>
 #include <string>
 #include <string_view>
 
@@ -27,7 +28,7 @@ http::Response not_understood(const Context& context) {
                    "validation_failed",
                    "Demo-Behaviour is not understood.",
                    {{"#header/Demo-Behaviour", "invalid_format",
-                     "Use sleep=MS, status=NNN, error=40001, error=40P01, error=55P03 or error=once."}},
+                     "Use sleep=MS, lock=N, status=NNN, error=40001, error=40P01, error=55P03 or error=once."}},
                    {}}
         .to_response(context.correlation_id());
 }
@@ -58,6 +59,12 @@ std::optional<http::Response> demo_behaviour(const http::Request& request, Conte
     if (name == "sleep") {
         if (const auto milliseconds = number(value, 0, 60'000)) {
             context.transaction().execute("SELECT pg_sleep($1::integer / 1000.0)", {*milliseconds});
+            return std::nullopt;
+        }
+    } else if (name == "lock") {
+        if (const auto lock = number(value, 0, std::numeric_limits<int>::max())) {
+            context.transaction().execute("SET LOCAL lock_timeout = 0");
+            context.transaction().execute("SELECT pg_advisory_xact_lock($1::bigint)", {*lock});
             return std::nullopt;
         }
     } else if (name == "status") {
