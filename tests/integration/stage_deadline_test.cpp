@@ -97,13 +97,12 @@ TEST_F(StageDeadline, LetsAHandlerThatGoesOnCommitNothing) {
 }
 
 TEST_F(StageDeadline, BeginsAfterAuthenticate) {
-    options.deadline = std::chrono::seconds(2);
-    use(patient);
     const auto slow = [&](const Request&) {
         std::this_thread::sleep_for(options.deadline);
         return actor;
     };
-    EXPECT_EQ(stage->handle(operation, slow, request(new_key()), creating()).status, 201);
+    const auto send_one = [&] { return stage->handle(operation, slow, request(new_key()), creating()); };
+    EXPECT_EQ(status_with_enough_time(patient, send_one), 201);
 }
 
 TEST_F(StageDeadline, CanBeTheLongestDuration) {

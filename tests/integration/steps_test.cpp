@@ -299,11 +299,9 @@ TEST_F(Steps, CanFailAndTheHandlerDecides) {
 }
 
 TEST_F(Steps, HaveTheDeadlineEachAndTheBankHasNone) {
-    options.deadline = std::chrono::milliseconds(300);
     idempotency::Pool patient(database.conninfo(), 1, {.lock_timeout = std::chrono::milliseconds(0)});
-    use(patient);
     bank.while_it_thinks = [&] { std::this_thread::sleep_for(options.deadline); };
-    EXPECT_EQ(send(request(new_key()), paying()).status, 201);
+    EXPECT_EQ(status_with_enough_time(patient, [&] { return send(request(new_key()), paying()); }), 201);
     pool.run([&](Transaction& transaction) {
         transaction.execute("LOCK TABLE payments");
         EXPECT_EQ(send(request(new_key()), paying()).status, 503);

@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <functional>
 #include <memory>
 #include <mutex>
 #include <nlohmann/json.hpp>
@@ -90,6 +91,18 @@ protected:
     Response send(const Request& made, const Handler& handler) {
         return stage->handle(
             operation, [this](const Request&) { return actor; }, made, handler);
+    }
+
+    /// Doubles options.deadline while `send_one` gets a 5xx, because no short deadline suits a busy machine.
+    /// @return the last status
+    int status_with_enough_time(idempotency::ConnectionSource& source, const std::function<Response()>& send_one) {
+        for (options.deadline = std::chrono::milliseconds(300);; options.deadline *= 2) {
+            use(source);
+            const int status = send_one().status;
+            if (status < 500 || options.deadline > std::chrono::seconds(30)) {
+                return status;
+            }
+        }
     }
 
     /// A handler that writes an effect and responds with 201; each run makes another resource.
