@@ -166,7 +166,23 @@ BEGIN
   RETURN extract(epoch FROM clock_timestamp() - began);
 END
 $$;
-SELECT seconds(true) < 5 * seconds(false);
+-- A busy machine can slow down any one run, so the best times count.
+DO $$
+DECLARE
+  with_savepoints float;
+  without_savepoints float;
+BEGIN
+  FOR round IN 1..5 LOOP
+    with_savepoints := least(with_savepoints, seconds(true));
+    without_savepoints := least(without_savepoints, seconds(false));
+    IF with_savepoints < 5 * without_savepoints THEN
+      RETURN;
+    END IF;
+    COMMIT;
+  END LOOP;
+  RAISE '% seconds with savepoints, % without', with_savepoints, without_savepoints;
+END
+$$;
 DROP FUNCTION seconds;
 DROP OWNED BY regress_clerk;
 DROP ROLE regress_clerk;

@@ -26,7 +26,8 @@ SELECT split_part(try(statement), ' | ', 2) FROM (VALUES
   ($$SELECT idempotency_save_final('00000000-0000-7000-8000-000000000001', key(1), 'x', sha256('x'), NULL)$$),
   ($$SELECT idempotency_fingerprint(NULL, '/')$$)) AS wrong (statement);
 -- A long document stops for a cancelled query.
-SET statement_timeout = '50ms';
+BEGIN;
+SET LOCAL statement_timeout = '50ms';
 SELECT length(idempotency_fingerprint('POST', '/', '[' || repeat('[1e-7,"abcdefgh"],', 6000000) || '0]'));
-RESET statement_timeout;
+ROLLBACK;
 DROP FUNCTION begin_with;

@@ -3,13 +3,18 @@
 \a \t
 CREATE FUNCTION retry_at(age interval, more jsonb DEFAULT jsonb_build_object('attempt', key(12))) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
-  began timestamptz := clock_timestamp() - age;
+  began timestamptz;
   reply record;
   running interval;
   slow interval;
 BEGIN
-  UPDATE idempotency_keys SET created_at = began;
-  reply := idempotency_open(request(1) || more);
+  -- On a busy machine the attempt can grow a second older meanwhile, which changes Retry-After.
+  FOR round IN 1..10 LOOP
+    began := clock_timestamp() - age;
+    UPDATE idempotency_keys SET created_at = began;
+    reply := idempotency_open(request(1) || more);
+    EXIT WHEN clock_timestamp() - began < age + interval '1s';
+  END LOOP;
   running := (convert_from(reply.body, 'UTF8')::json ->> 'running_ms')::bigint * interval '1 ms';
   slow := (convert_from(reply.body, 'UTF8')::json ->> 'age_ms')::bigint * interval '1 ms';
   RETURN concat_ws(' ', shown(reply.next, reply.status, reply.headers, reply.body), reply.headers ->> 'Retry-After',
