@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <chrono>
 #include <cstdlib>
+#include <future>
 #include <iostream>
 #include <numeric>
 
@@ -61,9 +62,9 @@ public:
             clients.push_back(std::make_unique<Outbox>(servers_.url(), principal, chance_(), traffic_, verdict_));
         }
         std::atomic<bool> stop{false};
-        std::vector<std::jthread> threads;
+        std::vector<std::future<void>> threads;  // each waits for its thread when it is destroyed
         for (const auto& client : clients) {
-            threads.emplace_back([&client, &stop] { client->work(stop); });
+            threads.push_back(std::async(std::launch::async, [&client, &stop]() noexcept { client->work(stop); }));
         }
         try {
             for (const Fault fault : faults) {
@@ -78,7 +79,7 @@ public:
         stop = true;
         threads.clear();
         for (const auto& client : clients) {
-            threads.emplace_back([&client] { client->repeat_all(); });
+            threads.push_back(std::async(std::launch::async, [&client]() noexcept { client->repeat_all(); }));
         }
         threads.clear();
         for (const auto& client : clients) {
