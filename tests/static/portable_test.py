@@ -39,6 +39,7 @@ SHARED_OPTIONS = {
     "ln": "fns",
     "ls": "A",
     "mkdir": "p",
+    "mkfifo": "",
     "mktemp": "d",
     "mv": "f",
     "od": "AnNtx",
