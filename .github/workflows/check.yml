@@ -45,3 +45,39 @@ jobs:
           # The programs of released versions come from their commits.
           fetch-depth: 0
       - run: .ci/run ${{ matrix.job }}
+
+  # The README's two commands on other machines. Neither of these jobs has run yet.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Install what docs/operating.md names
+        run: |
+          brew install postgresql@17 openssl@3
+          echo "$(brew --prefix postgresql@17)/bin" >>"$GITHUB_PATH"
+          brew install cli11 cmake libpq nlohmann-json pkgconf yaml-cpp
+          brew install coreutils cpp-httplib googletest prometheus-cpp
+      - run: make demo
+      - run: make test
+
+  arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 45
+    container:
+      image: debian:12
+      options: --init
+    env:
+      LANG: C.UTF-8
+    steps:
+      - name: Install make
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends ca-certificates make
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: make demo
+      - run: make test

@@ -9,9 +9,11 @@
 cannot_run() { echo "$1" >&2 && trap - EXIT && rmdir "$work" && exit 2; } # MESSAGE
 suites=(portable partitioned schema)
 
+# The copy also gets what was built for this machine's server, which make has to replace.
 copy_sources() { # FOLDER
   mkdir -p "$1"
-  tests/support/files.sh | tar --create --files-from=- | tar --extract --directory="$1"
+  tests/support/files.sh | tar --create --files-from=- | tar --extract --directory="$1" &&
+    cp --preserve=timestamps extension/{.server,unit.*,pg_idempotency.so} "$1/extension"
 }
 
 # Each source of servers has a function that installs it, and one that runs a line of bash in the copy of the sources.
@@ -57,7 +59,7 @@ esac
 test_that "PostgreSQL $version is installed" "install_$source"
 [ "$failed" = 0 ] || exit 0
 # Before PostgreSQL 18, the server of conda-forge takes extensions only from its own prefix.
-test_that "the extension builds for PostgreSQL $version" "with_$source" 'make extension WERROR=1 && make -C extension install'
+test_that "the extension builds for PostgreSQL $version" "with_$source" 'make -C extension WERROR=1 && make -C extension install'
 [ "$failed" = 0 ] || exit 0
 echo '# regress and isolation'
 "with_$source" tests/packaging/installcheck.sh || not_ok "make installcheck passes on PostgreSQL $version"

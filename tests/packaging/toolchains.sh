@@ -70,11 +70,6 @@ extension_works() {
     is t shop "SELECT idempotency_fingerprint('POST', '/', '[0.1000000000000000055]') = idempotency_fingerprint('POST', '/', '[0.1]')" &&
     refuses 'ERROR' shop "SELECT idempotency_configure('key_ttl', 'soon')"
 }
-# Nothing here runs on macOS. This only reads the command.
-options_for_apple() {
-  make --dry-run --always-make -C "$work/sources/extension" PG_CONFIG="$pg_config" system=Darwin | grep -- '-o pg_idempotency\.so' >"$work/link" &&
-    grep -F -- "-lc++ -Wl,-exported_symbol,'_Pg_magic_func'" "$work/link" && ! grep version-script "$work/link"
-}
 
 export CXX=$clang
 test_that 'Clang and libc++ build it without the tools' installs clang -DIDEMPOTENCY_TOOLS=OFF
@@ -108,4 +103,3 @@ mkdir "$work/sources"
 tar -c --exclude='*.o' --exclude='*.d' --exclude='*.so' extension client/core sql | tar -x -C "$work/sources"
 start_server
 test_that 'the extension works with Clang and libc++' extension_works
-test_that 'the extension has options for the linker of Apple' options_for_apple
