@@ -8,13 +8,13 @@
 using idempotency::Uuid;
 
 TEST(Uuid, EveryCharacterIsChecked) {
-    const std::string key = "01890a5d-ac96-7b7c-8f89-37c3d0a6c0ff";
-    for (std::size_t i = 0; i < key.size(); ++i) {
+    const std::string valid = "01890a5d-ac96-7b7c-8f89-37c3d0a6c0ff";
+    for (std::size_t i = 0; i < valid.size(); ++i) {
         for (int c = 0; c < 256; ++c) {
-            std::string text = key;
+            std::string text = valid;
             text[i] = static_cast<char>(c);
             const bool fits =
-                key[i] == '-' ? c == '-' : std::string("0123456789abcdefABCDEF").find(text[i]) != std::string::npos;
+                valid[i] == '-' ? c == '-' : std::string("0123456789abcdefABCDEF").find(text[i]) != std::string::npos;
             ASSERT_EQ(Uuid::parse(text).has_value(), fits) << i << " " << c;
         }
     }

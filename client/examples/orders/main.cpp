@@ -115,7 +115,7 @@ int serve(const Options& options) {
                                   options.threads, contents_of(options.shop), [&] { return accounts(pool); }};
     auto* const serve_it = options.http == "beast" ? orders::serve_with_beast : orders::serve_with_httplib;
     serve_it(service, host, port,
-             [&host = host](int bound) { std::cout << "listening on http://" << host << ':' << bound << std::endl; });
+             [&name = host](int bound) { std::cout << "listening on http://" << name << ':' << bound << std::endl; });
     return 0;
 }
 
