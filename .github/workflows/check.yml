@@ -58,7 +58,7 @@ jobs:
         run: |
           brew install postgresql@17 openssl@3
           echo "$(brew --prefix postgresql@17)/bin" >>"$GITHUB_PATH"
-          brew install cli11 cmake libpq nlohmann-json pkgconf yaml-cpp
+          brew install boost cli11 cmake libpq nlohmann-json pkgconf yaml-cpp
           brew install coreutils cpp-httplib googletest prometheus-cpp
       - run: make demo
       - run: make test

@@ -61,6 +61,9 @@ test_that "PostgreSQL $version is installed" "install_$source"
 # Before PostgreSQL 18, the server of conda-forge takes extensions only from its own prefix.
 test_that "the extension builds for PostgreSQL $version" "with_$source" 'make -C extension WERROR=1 && make -C extension install'
 [ "$failed" = 0 ] || exit 0
+# Only a server with assertions would miss that call.
+[ "$version" != 19 ] || test_that 'the extension finalizes its row types' \
+  "with_$source" 'nm --dynamic --undefined-only extension/pg_idempotency.so | grep -w TupleDescFinalize'
 echo '# regress and isolation'
 "with_$source" tests/packaging/installcheck.sh || not_ok "make installcheck passes on PostgreSQL $version"
 for suite in "${suites[@]}"; do
