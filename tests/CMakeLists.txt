@@ -69,6 +69,10 @@ file(GLOB crash_sources CONFIGURE_DEPENDS faults/crash/*.cpp)
 add_test_program(crash_tests EXCLUDE_FROM_ALL ${crash_sources})
 add_dependencies(crash_tests orders_server)
 
+# make check-pool_exit
+add_executable(short_job faults/short_job.cpp)
+target_link_libraries(short_job PRIVATE idempotency Threads::Threads)
+
 # make check-anomalies
 add_test_program(extension_anomalies EXCLUDE_FROM_ALL faults/anomalies/extension_scripts.cpp faults/anomalies/extension_test.cpp)
 target_link_libraries(extension_anomalies PRIVATE GTest::gtest_main)

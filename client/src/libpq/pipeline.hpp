@@ -79,4 +79,8 @@ void skip_unread_results(PGconn* connection, TimePoint deadline);
 /// @return the last result, or null after the deadline
 ResultHandle run_command(PGconn* connection, const char* sql, TimePoint deadline);
 
+[[nodiscard]] inline bool first_value_is(const ResultHandle& result, std::string_view value) {
+    return PQntuples(result.get()) > 0 && PQgetvalue(result.get(), 0, 0) == value;
+}
+
 }  // namespace idempotency

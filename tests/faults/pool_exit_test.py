@@ -1,0 +1,39 @@
+"""A program can end while its Pool is logging in over TLS, whoever owns that Pool."""
+
+import os
+import subprocess
+import time
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from harness import DEADLINE, running_cluster
+from stock_server import free_port
+
+JOB = Path(__file__).resolve().parents[2] / os.getenv("BUILD", "build") / "tests/short_job"
+EXITS = int(os.getenv("EXITS", "10"))
+
+pytestmark = pytest.mark.parametrize("owner", ["local", "global", "exit"])
+
+
+@pytest.fixture(scope="module")
+def conninfo() -> Iterator[str]:
+    with running_cluster(stock_port=free_port()) as cluster:
+        cluster.run("as", "psql", "-Xc", "CREATE USER job PASSWORD 'job'", cluster.conninfo)
+        yield f"{cluster.conninfo} host=127.0.0.1 user=job password=job sslmode=require"
+
+
+def run_job(conninfo: str, owner: str, work: str) -> int:
+    return subprocess.run([JOB, conninfo, owner, work], timeout=DEADLINE).returncode
+
+
+@pytest.mark.parametrize("work", ["burst", "deadline"])
+def test_job_does_not_crash(conninfo: str, owner: str, work: str) -> None:
+    assert Counter(run_job(conninfo, owner, work) for _ in range(EXITS)) == {0: EXITS}
+
+
+def test_job_waits_for_a_slow_login(conninfo: str, owner: str) -> None:
+    began_at = time.monotonic()
+    assert run_job(f"{conninfo} options=-cpost_auth_delay=1", owner, "deadline") == 0
+    assert time.monotonic() - began_at >= 1
