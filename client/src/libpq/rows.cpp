@@ -6,7 +6,9 @@
 #include <clocale>
 #include <cmath>
 #include <cstdlib>
+#include <memory>
 #include <new>
+#include <optional>
 #include <stdexcept>
 #include <utility>
 
@@ -51,6 +53,71 @@ bool read_floating(std::string_view text, Number& number) {
 }
 #endif
 
+/// The OIDs of PostgreSQL's own types never change. A result reports a domain as its base type.
+enum class ColumnType : Oid {
+    boolean = 16,
+    bytea = 17,
+    single_char = 18,
+    name = 19,
+    text = 25,
+    plain_json = 114,
+    xml = 142,
+    unknown = 705,
+    bpchar = 1042,
+    varchar = 1043,
+    refcursor = 1790,
+    cstring = 2275,
+    first_user_defined = 16384,
+};
+
+bool is_text_in_binary_format(ColumnType type) {
+    switch (type) {
+        case ColumnType::single_char:
+        case ColumnType::name:
+        case ColumnType::text:
+        case ColumnType::plain_json:
+        case ColumnType::xml:
+        case ColumnType::unknown:
+        case ColumnType::bpchar:
+        case ColumnType::varchar:
+        case ColumnType::refcursor:
+        case ColumnType::cstring:
+            return true;
+        default:
+            // An enum comes as its label. An array, a composite or a range is not text, but starts with a control byte.
+            return type >= ColumnType::first_user_defined;
+    }
+}
+
+struct ResultColumn {
+    ColumnType type;
+    Format format;
+};
+
+/// Finds a Value's column by the address of its name, because names can repeat, and the ABI leaves a Value no room for
+/// the column's number. A Value that was built by hand has no column.
+std::optional<ResultColumn> column_of(const PGresult* result, std::string_view name) {
+    const int columns = PQnfields(result);
+    for (int number = 0; number < columns; ++number) {
+        if (PQfname(result, number) == name.data()) {
+            return ResultColumn{ColumnType{PQftype(result, number)},
+                                PQfformat(result, number) == 0 ? Format::text : Format::binary};
+        }
+    }
+    return std::nullopt;
+}
+
+/// Decodes the text of a bytea, with either setting of bytea_output.
+std::string unescape_bytea(const std::string& text) {
+    std::size_t size = 0;
+    const std::unique_ptr<unsigned char, decltype(&PQfreemem)> bytes(
+        PQunescapeBytea(reinterpret_cast<const unsigned char*>(text.c_str()), &size), PQfreemem);
+    if (!bytes) {
+        throw std::bad_alloc();
+    }
+    return {reinterpret_cast<const char*>(bytes.get()), size};
+}
+
 }  // namespace
 
 Parameter Parameter::binary(std::string_view bytes) {
@@ -71,6 +138,31 @@ std::string_view Value::text() const {
         throw Error("22004", "column " + std::string(column_) + " is NULL", {}, "Read it as std::optional.");
     }
     return *text_;
+}
+
+std::string Value::bytes() const {
+    std::string value(text());
+    const std::optional<ResultColumn> column = column_of(result_.get(), column_);
+    if (!column || column->type != ColumnType::bytea) {
+        fail();
+    }
+    if (column->format == Format::text) {
+        return unescape_bytea(value);
+    }
+    return value;
+}
+
+bool Value::is_readable() const {
+    using namespace std::string_view_literals;
+    const bool looks_like_binary_bool = text_ == "\0"sv || text_ == "\1"sv;  // as an empty range does
+    if (PQbinaryTuples(result_.get()) == 0 && !looks_like_binary_bool) {
+        return true;  // the common case needs no search for the column
+    }
+    const std::optional<ResultColumn> column = column_of(result_.get(), column_);
+    if (!column || column->type == ColumnType::boolean || column->type == ColumnType::bytea) {
+        return true;
+    }
+    return is_text_in_binary_format(column->type) && !looks_like_binary_bool;
 }
 
 void Value::fail() const {
@@ -115,6 +207,8 @@ Row Rows::operator[](std::size_t row) const {
 std::uint64_t Rows::affected() const noexcept { return std::strtoull(PQcmdTuples(result_.get()), nullptr, 10); }
 
 Row::Row(const Rows& rows, std::size_t number) : result_(rows.result_), number_(number) {}
+
+std::size_t Row::size() const noexcept { return static_cast<std::size_t>(PQnfields(result_.get())); }
 
 Value Row::operator[](std::string_view column) const {
     const int number = PQfnumber(result_.get(), ('"' + std::string(column) + '"').c_str());
