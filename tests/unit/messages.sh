@@ -22,3 +22,27 @@ test_that 'an optional parameter of another type' has_one_error 'A Parameter is 
 for value in "'A'" shown "std::optional('A')" 'std::optional(shown)'; do
   test_that "the parameter $value" has_one_warning 'Pass a string' "transaction.execute(\"\", {$value})"
 done
+
+cat >"$work/contexts.cpp" <<'CPP'
+#include <idempotency/stage.hpp>
+using namespace idempotency;
+void use(Transaction& tx, const Operation& operation, Actor& actor, std::string id, std::optional<std::string> key) {
+    Context variables(tx, operation, actor, id, key, 1);
+    Context constants{tx, operation, std::as_const(actor), std::as_const(id), std::as_const(key), 1, Uuid{}};
+    Context wrappers(std::ref(tx), std::cref(operation), std::ref(actor), id, key, id.size());
+    Context braces(tx, {.action = "pay"}, actor, id, key, 1); // dangles
+    Context returned(tx, operation, Actor::of("ann"), id, key, 1); // dangles
+    Context literal(tx, operation, actor, "id", key, 1); // dangles
+    Context no_key(tx, operation, actor, id, std::nullopt, 1); // dangles
+    Context converted(tx, operation, actor, id, id, 1); // dangles
+    Context all(tx, {}, {}, {}, {}, {}); // dangles
+    BasicContext basic(operation, actor, id, key, 1);
+    BasicContext basic_literal(operation, actor, "id", key, 1); // dangles
+}
+CPP
+warns_where_a_context_dangles() {
+  ends_with 0 'would dangle' env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
+    -Iclient -isystem client/include -I"$build/include" "$work/contexts.cpp" &&
+    diff <(grep -n dangles "$work/contexts.cpp" | cut -d: -f1) <(grep 'warning: ' "$work/said" | cut -d: -f2)
+}
+test_that 'a Context from temporaries' warns_where_a_context_dangles
