@@ -139,7 +139,7 @@ compiles() { # CPP-FILE...: each in a scope of its own
   g++ -std=c++20 -Wall -Wextra -fsyntax-only $(pkg-config --cflags idempotency cpp-httplib) "$work/example.cpp"
 }
 # The headers take the time, so all blocks are compiled together. The reader has built the whole programs.
-mapfile -t fragments < <(find "$parts" -name '*.cpp' -exec grep -L '^int main' {} + | sort)
+mapfile -t fragments < <(find "$parts" -name '*.cpp' -exec grep -LE '^(int main|TEST\()' {} + | sort)
 [ "${#fragments[@]}" = 0 ] || test_that "the blocks of C++ compile" compiles "${fragments[@]}"
 while IFS= read -r block; do
   test_that "${block#"$parts/"} runs" /usr/bin/python3 "$block"
