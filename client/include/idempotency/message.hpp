@@ -18,8 +18,9 @@
 //
 // WHEN SOMETHING FAILS
 //
-// After any exception, roll back and do not acknowledge. The rollback also removes the record of the id, so the next
-// delivery runs the callback. If your callback throws and you commit anyway, PostgreSQL refuses that COMMIT with IK002.
+// After any exception, roll back. That also removes the record of the id, so the next delivery runs the callback. If
+// your callback throws and you commit anyway, PostgreSQL refuses that COMMIT with IK002. docs/messages.md says which
+// messages to deliver again, and which to dead-letter.
 //
 //     The first delivery          A second delivery
 //     has committed               returns false, or throws DifferentPayload
