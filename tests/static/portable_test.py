@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 # The options that GNU's version of a program shares with that of macOS.
 SHARED_OPTIONS = {
-    "awk": "Fv",
+    "awk": "Ffv",
     "basename": "",
     "cat": "",
     "chmod": "R",

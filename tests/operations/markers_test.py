@@ -1,0 +1,137 @@
+"""migrate reads the markers of a migration as goose does, or runs nothing of that migration."""
+
+import os
+import random
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import psycopg
+import pytest
+from harness import running_cluster
+
+ROOT = Path(__file__).resolve().parents[2]
+UP = "INSERT INTO ran VALUES ('up');"
+DOWN = "INSERT INTO ran VALUES ('down');"
+
+
+class Application:
+    """A folder of migrations, and a database in which they note the sections that have run."""
+
+    def __init__(self, folder: Path, conninfo: str) -> None:
+        self.folder = folder
+        self.conninfo = conninfo
+        self.reset()
+
+    def reset(self) -> None:
+        with psycopg.connect(self.conninfo) as session:
+            session.execute("DROP TABLE IF EXISTS ran, goose_db_version")
+            session.execute("CREATE TABLE ran (section text)")
+
+    def write(self, *lines: str, number: int = 1) -> None:
+        (self.folder / f"{number:05}_own.sql").write_text("\n".join(lines) + "\n")
+        (self.folder / "migrations.sha256").unlink(missing_ok=True)
+        self.migrate("lock").check_returncode()
+
+    def migrate(self, verb: str) -> subprocess.CompletedProcess[str]:
+        database = [] if verb in ("lock", "lint") else [self.conninfo]
+        command = [f"{ROOT}/migrations/migrate", verb, *database, str(self.folder)]
+        return subprocess.run(command, capture_output=True, text=True)
+
+    def ran(self) -> list[str]:
+        with psycopg.connect(self.conninfo) as session:
+            return [section for section, in session.execute("TABLE ran")]
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[str]:
+    with running_cluster() as cluster:
+        yield cluster.conninfo
+
+
+@pytest.fixture(scope="module")
+def goose(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("goose")
+    script = '. tests/conformance/apps/go/toolchain.sh && install_goose "$0"'
+    subprocess.run(["bash", "-c", script, folder], cwd=ROOT, check=True)
+    return folder / "goose"
+
+
+@pytest.fixture
+def application(tmp_path: Path, server: str) -> Application:
+    return Application(tmp_path, server)
+
+
+def spelling(name: str, chance: random.Random) -> str:
+    """Each part is usually one that goose accepts, and sometimes one that it does not."""
+    parts = [
+        (["--", "--", "----"], ["---", " --", "\t--"]),
+        (["", " ", "  ", "\t"], [" * "]),
+        (["+goose"], ["+Goose", "+ goose", "+goose:"]),
+        (["", " ", "  ", "\t"], ["_"]),
+        ([name, name.lower(), name.upper(), name.swapcase()], [name[:-1], name + "s"]),
+        (["", " ", "\t", "\r", " --"], [";", "-"]),
+    ]
+    return "".join(chance.choice(odd if chance.random() < 0.06 else usual) for usual, odd in parts)
+
+
+@pytest.mark.parametrize("seed", range(int(os.getenv("SPELLINGS", "30"))))
+def test_spelling_is_read_as_by_goose(application: Application, goose: Path, seed: int) -> None:
+    chance = random.Random(seed)
+    application.write(spelling("Up", chance), UP, spelling("Down", chance), DOWN)
+    subprocess.run([goose, "-dir", application.folder, "postgres", application.conninfo, "up"])
+    goose_understands = application.ran() == ["up"]
+    application.reset()
+
+    status = application.migrate("up").returncode
+    assert (status, application.ran()) == ((0, ["up"]) if goose_understands else (1, []))
+    assert application.migrate("lint").returncode == status
+
+
+def test_down_finds_its_section_in_another_spelling(application: Application) -> None:
+    application.write("--+goose UP", UP, "-- +goose down", DOWN)
+    application.migrate("up")
+    application.migrate("down")
+    assert application.ran() == ["up", "down"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "-- +goose Undo",
+        "-- +goose down (drops it)",
+        "-- +goose Up",
+        "-- goose Down",
+        "/* +goose Down */",
+        "SELECT 1; -- +goose Down",
+        "-- +goose ENVSUB ON\nSELECT '${PASSWORD}';",
+    ],
+)
+def test_doubtful_marker_stops_the_file(application: Application, line: str) -> None:
+    application.write("-- +goose Up", UP, line, DOWN)
+    result = application.migrate("up")
+    assert (result.returncode, application.ran()) == (1, [])
+    assert "line 3 looks like a goose marker" in result.stderr
+
+
+def test_comments_and_remarks_keep_working(application: Application) -> None:
+    application.write(
+        "-- +goose Up (adds a row)",
+        "-- The line +goose Down ends this section. To undo it, run:",
+        "--   goose down",
+        "  -- +goose StatementBegin",
+        "SELECT 1\n  +goose FROM (SELECT 1 AS goose) AS birds;",
+        "-- +goose StatementEnd;",
+        UP,
+        "-- +goose Down -- rarely needed",
+        DOWN,
+    )
+    assert (application.migrate("up").returncode, application.ran()) == (0, ["up"])
+
+
+def test_applied_file_does_not_stop_later_ones(application: Application) -> None:
+    application.write("-- +goose Up", UP)
+    application.migrate("up")
+    application.write("-- +goose Up", UP, "-- +goose Down;", DOWN)
+    application.write("-- +goose Up", UP, number=2)
+    assert (application.migrate("up").returncode, application.ran()) == (0, ["up", "up"])
