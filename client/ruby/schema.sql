@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.10';
-SET LOCAL idempotency_migrate.portable_hash = 'c92b1d43e3cac6e288b7146ce2380f5094c71e678928369c6c2aa9151d6e1131';
+SET LOCAL idempotency_migrate.portable_hash = 'b57b44f8ecbc46a8d5099090923b7d2961b3e1bd3e46e241b46c19ee6afd7424';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1540,6 +1540,30 @@ DECLARE
   telling_name constant text :=
     $re$token|secret|passw|credential|\mkeys?\M|api.?key|invit|export|backup|config$re$;
   a_file constant text := 'attachment|csv|zip|pdf|octet-stream|spreadsheet';
+  -- The reasons for which we report the response in the row k. A negative response_status means
+  -- that response_body holds the whole response, with the members "headers" and "body" (or
+  -- "base64"). Otherwise response_body is just the JSON body.
+  reasons_of_row constant text := format($sql$(
+    SELECT array_remove(ARRAY[
+        CASE WHEN body IS NULL THEN 'a response that is too large to be read' END,
+        CASE WHEN is_whole AND (body ? 'base64' OR concat(body #>> '{headers,Content-Type}',
+          body #>> '{headers,Content-Disposition}') ~* %L) THEN 'a file' END,
+        CASE WHEN EXISTS (
+          SELECT
+          FROM regexp_replace(content COLLATE "C", %L, '', 'gi') AS visible,
+            regexp_matches(visible, %L, 'g') AS word
+          WHERE word[1] ~ %L AND word[1] ~ %L OR word[1] ~ %L)
+        THEN 'a random value in HTML or XML' END,
+        CASE WHEN regexp_replace(k.action COLLATE "C", %L, '/*', 'g') ~* %L
+        THEN 'the name of the action' END], NULL)
+      || ARRAY(SELECT key FROM jsonb_each_text(%L) WHERE content COLLATE "C" ~* value)
+    FROM (
+      SELECT k.response_status < 0 AS is_whole,
+        CASE WHEN pg_column_size(k.response_body) <= %s THEN k.response_body END AS body) AS stored,
+      left(CASE WHEN is_whole THEN concat(body -> 'headers', body ->> 'body') ELSE body::text END,
+        %s) AS content)$sql$,
+    a_file, hidden_input, shown_word, letter_and_digit, long_part, odd_capitals, a_hidden_segment,
+    telling_name, signs, stored_bytes_per_response, characters_per_response);
   has_response constant text := $sql$state = 'completed' AND response_body IS NOT NULL AND CASE
       WHEN pg_column_size(response_body) > 100 THEN true -- without fetching a large body
       ELSE response_body <> '{"one_time_secret": true}'
@@ -1549,13 +1573,17 @@ DECLARE
   any_response boolean;
   sampled_since timestamptz;
   chosen record;
-  stored record;
   actions text[];
   reasons text[];
   found text[];
   read bigint := 0;
 BEGIN
-  IF (sample > 0) IS NOT TRUE THEN
+  -- Without a table, we return our rules, so that idempotency_remove_secrets needs no copy of them.
+  IF keys IS NULL THEN
+    RETURN QUERY VALUES ('labels', labels, read), ('an_id', an_id, 0), ('a_token', a_token, 0),
+      ('a_hidden_segment', a_hidden_segment, 0), ('reasons_of_row', reasons_of_row, 0);
+    RETURN;
+  ELSIF (sample > 0) IS NOT TRUE THEN
     RAISE invalid_parameter_value USING
       MESSAGE = 'sample must be positive',
       DETAIL = 'It is the number of recent keys among which the function looks.',
@@ -1612,36 +1640,13 @@ BEGIN
     actions := actions || array_fill(chosen.route::text, ARRAY[chosen.tokens]);
     CONTINUE WHEN NOT chosen.has_response;
 
-    -- A negative response_status means that response_body holds the whole response, with the
-    -- members "headers" and "body" (or "base64"). Otherwise response_body is just the JSON body.
-    EXECUTE format($query$
-      SELECT body IS NULL AS is_large,
-        is_whole AND (body ? 'base64' OR concat(body #>> '{headers,Content-Type}',
-          body #>> '{headers,Content-Disposition}') ~* $3) AS is_file,
-        left(CASE WHEN is_whole THEN concat(body -> 'headers', body ->> 'body') ELSE body::text END,
-          $4) AS content
-      FROM (
-        SELECT response_status < 0 AS is_whole,
-          CASE WHEN pg_column_size(response_body) <= $5 THEN response_body END AS body
-        FROM %s
-        WHERE principal_id = $1 AND key = $2) AS response$query$, keys)
-    INTO stored
-    USING chosen.principal_id, chosen.key, a_file, characters_per_response,
-      stored_bytes_per_response;
-    CONTINUE WHEN stored.is_large IS NULL; -- the key has been deleted meanwhile
+    EXECUTE format('SELECT %s FROM %s AS k WHERE principal_id = $1 AND key = $2',
+      reasons_of_row, keys)
+    INTO found
+    USING chosen.principal_id, chosen.key;
+    CONTINUE WHEN found IS NULL; -- the key has been deleted meanwhile
 
     read := read + 1;
-    found := array_remove(ARRAY[
-        CASE WHEN stored.is_large THEN 'a response that is too large to be read' END,
-        CASE WHEN stored.is_file THEN 'a file' END,
-        CASE WHEN EXISTS (
-          SELECT
-          FROM regexp_replace(stored.content COLLATE "C", hidden_input, '', 'gi') AS visible,
-            regexp_matches(visible, shown_word, 'g') AS word
-          WHERE word[1] ~ letter_and_digit AND word[1] ~ long_part OR word[1] ~ odd_capitals)
-        THEN 'a random value in HTML or XML' END,
-        CASE WHEN chosen.route ~* telling_name THEN 'the name of the action' END], NULL)
-      || ARRAY(SELECT key FROM jsonb_each_text(signs) WHERE stored.content COLLATE "C" ~* value);
     reasons := reasons || found;
     actions := actions || array_fill(chosen.route::text, ARRAY[cardinality(found)]);
   END LOOP;
@@ -1672,57 +1677,34 @@ DECLARE
     to_regnamespace('@extschema@'));
   keys regclass := home || '.idempotency_keys';
   earlier_principal text := current_setting('app.principal', true);
-  -- These patterns are copies from idempotency_search_secrets, which cannot call a function
-  -- to share them. The test stored_secrets compares the copies.
-  labels constant text := '^(?:[(](?:settled|header|draft)[)] )+';
-  an_id constant text := '/(?!v[0-9]+(?:[/ ]|$))(?:[^/ ]*[0-9][^/ ]*|[^/ ]{20,})';
-  a_known_name constant text := '(?:(?:v[0-9](?:[.][0-9]|alpha[0-9]?|beta[0-9]?)|oauth[12]|[23]fa'
-    '|3ds|s3|ec2)(?:[_-][a-z]{1,12})?|[A-Za-z_-]*(?:[Tt]oken|secret|Secret|[Cc]redential|[Kk]ey'
-    '|[Pp]assword|[Ss]ession)s?)(?:[/ ]|$)';
-  a_hidden_segment constant text := '(?!/' || a_known_name || ')' || an_id;
-  a_token constant text := '/[^/ ]*[A-Za-z0-9]{32}'
-    '|/(?=[^/ ]*[A-Z])(?=[^/ ]*[a-z])(?=[^/ ]*[0-9])[A-Za-z0-9_.-]{32}'
-    '|(?:[Tt]oken|[Kk]ey|secret|passw|invit|reset|confirm|verif)[^/ ]*/'
-    '(?![0-9A-Fa-f]{8}-)(?=[^/ ]*[0-9A-Z])[^/ ]{20}';
+  rules jsonb; -- the patterns of the search, and its test of a row
   -- These segments cannot be a route's name: a number, hexadecimal digits or a UUID, and a random
   -- text, in which digits and letters, or small letters and capitals, alternate.
   a_sure_id constant text := '(?=/(?:[^A-Za-z/ ]+|[0-9A-Fa-f-]{6,})(?:[/ ]|$)'
     '|/[^/ ]*[0-9][A-Za-z]+[0-9]+[A-Za-z]+[0-9]'
-    '|/(?=[^/ ]*[a-z][A-Z][0-9][^/ 0-9])[^/ ]{32})' || an_id;
+    '|/(?=[^/ ]*[a-z][A-Z][0-9][^/ 0-9])[^/ ]{32})';
   a_percent_sign constant text := '/%(?=[/ ]|$)';
-  route text := regexp_replace(
-    regexp_replace(action COLLATE "C", labels, ''), a_percent_sign, '/*', 'g');
-  -- A "*" covers names too if the caller has written "%" for it, or if the rest of the pattern says
-  -- that all of its routes are about secrets.
-  covers_names boolean := action COLLATE "C" ~ a_percent_sign
-    OR route COLLATE "C" ~* $re$token|secret|passw|credential|\mkeys?\M|api.?key|invit$re$;
-  -- A quick test that spares most rows of other routes the regular expressions.
-  outline text := '%' || regexp_replace(route COLLATE "C", '[^A-Za-z0-9/ ]+', '%', 'g');
-  is_stored boolean;
-  other_routes text[];
+  route text;
+  outline text;
+  -- These are SQL expressions about the row k.
+  bare text;
+  fits text;
+  has_ids text;
+  has_response constant text :=
+    $sql$k.state = 'completed' AND k.response_body <> '{"one_time_secret": true}'$sql$;
+  has_token text;
+  is_reported text;
   holds_secret text;
-  -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row.
-  -- An unfinished request needs its times and the results of its steps. And a request's path has to
-  -- match that of its steps, because that keeps a client from reading them (see sql/labels.sql).
-  can_change text := format($sql$
-    k.state = 'completed' AND abs(k.response_status) NOT IN (102, 307, 308)
-    AND NOT EXISTS (
-      SELECT FROM (
-        SELECT DISTINCT principal_id, request_sha256, action FROM %1$s
-        WHERE ($1 IS NULL OR principal_id = $1) AND response_status BETWEEN 100 AND 102) AS request
-      WHERE request.principal_id = k.principal_id AND request.request_sha256 = k.request_sha256
-      AND starts_with(k.action, regexp_replace(request.action, %2$L, '') || ' '))
-    AND NOT EXISTS (
-      SELECT FROM %1$s AS step
-      WHERE step.principal_id = k.principal_id AND step.request_sha256 = k.request_sha256
-      AND step.action LIKE %3$L AND step.action COLLATE "C" ~ %4$L
-      AND starts_with(step.action, regexp_replace(k.action, %2$L, '') || ' '))$sql$,
-    keys, labels, outline || ' %', a_token);
+  can_change text;
+
+  is_stored boolean;
+  means_ids boolean;
   principals uuid[] := '{NULL}'; -- null stands for all principals at once
   principal uuid;
   changed bigint;
   removed bigint := 0;
   remaining bigint;
+  spared bigint;
 BEGIN
   IF row_security_active(keys) THEN
     IF NOT (
@@ -1738,42 +1720,58 @@ BEGIN
     END IF;
   END IF;
 
-  -- Otherwise a "*" covers a name only if a single route fits and the search reports it, because we
-  -- cannot know which of several routes the caller means.
+  EXECUTE format('SELECT jsonb_object_agg(action, reason) '
+    'FROM %s.idempotency_search_secrets(NULL::regclass, 1)', home)
+  INTO rules;
+  route := regexp_replace(
+    regexp_replace(action COLLATE "C", rules ->> 'labels', ''), a_percent_sign, '/*', 'g');
+  -- A quick test that spares most rows of other routes the regular expressions.
+  outline := '%' || regexp_replace(route COLLATE "C", '[^A-Za-z0-9/ ]+', '%', 'g');
+  bare := format($sql$regexp_replace(k.action COLLATE "C", %L, '')$sql$, rules ->> 'labels');
+  has_ids := format($sql$%L IN (%2$s, regexp_replace(%2$s, %L, '/*', 'g'))$sql$,
+    route, bare, a_sure_id || (rules ->> 'an_id'));
+  fits := format($sql$k.action LIKE %L AND (%s
+    OR %L IN (regexp_replace(%4$s, %5$L, '/*', 'g'), regexp_replace(%4$s, %6$L, '/*', 'g')))$sql$,
+    outline, has_ids, route, bare, rules ->> 'a_hidden_segment', rules ->> 'an_id');
+  has_token := format('k.action COLLATE "C" ~ %L', rules ->> 'a_token');
+  is_reported := format($sql$(%s OR %s AND %s <> '{}')$sql$,
+    has_token, has_response, rules ->> 'reasons_of_row');
+
+  -- A pattern can fit several routes, so we remove what the search would report. But the caller may
+  -- know of other secrets. So we also remove all responses of an action that is given in full, of a
+  -- pattern with "%", and of paths with plain ids, unless only the other paths have had secrets.
   EXECUTE format($query$
-    SELECT bool_or($1 IN (bare, route) OR $7),
-      array_agg(DISTINCT route) FILTER (WHERE $1 NOT IN (bare, route) AND NOT $7)
-    FROM (SELECT DISTINCT action COLLATE "C" FROM %s WHERE action LIKE $2) AS stored,
-      regexp_replace(action, $3, '') AS bare, regexp_replace(bare, $4, '/*', 'g') AS route
-    WHERE $1 IN (
-      bare, route, regexp_replace(bare, $5, '/*', 'g'), regexp_replace(bare, $6, '/*', 'g'))$query$,
-    keys)
-  INTO is_stored, other_routes
-  USING route, outline, labels, a_sure_id, a_hidden_segment, an_id, covers_names;
-  IF NOT is_stored AND cardinality(other_routes) = 1 THEN
-    EXECUTE format('SELECT bool_or(action = $2) FROM %s.idempotency_search_secrets($1, 20000)',
-      home)
-    INTO covers_names
-    USING keys, regexp_replace(other_routes[1] COLLATE "C", a_hidden_segment, '/*', 'g');
-  END IF;
-  IF other_routes IS NOT NULL AND covers_names IS NOT TRUE THEN
-    RAISE WARNING 'skipped actions that may be other routes: %', cardinality(other_routes) USING
-      DETAIL = 'Where the pattern has a "*", they have a segment that could be a name.',
-      HINT = 'List the actions in idempotency_keys, and pass each one that you mean in full. '
-        'Only if you mean all of them, write "%" for "*".';
-  ELSIF is_stored IS NULL THEN
+    WITH fitting AS NOT MATERIALIZED (
+      SELECT %s AS has_ids, k.response_body = '{"one_time_secret": true}' OR %s AS has_had_secret
+      FROM %s AS k WHERE %s)
+    SELECT EXISTS (TABLE fitting),
+      NOT EXISTS (SELECT FROM fitting WHERE NOT has_ids AND has_had_secret)
+        OR EXISTS (SELECT FROM fitting WHERE has_ids AND has_had_secret)$query$,
+    has_ids, is_reported, keys, fits)
+  INTO is_stored, means_ids;
+  IF NOT is_stored THEN
     RAISE WARNING 'no stored key has this action' USING
       HINT = 'Pass an action as it is stored, or as idempotency_stored_secrets prints it.';
   END IF;
-  holds_secret := format($sql$
-    k.action LIKE %1$L
-    AND (%2$L IN (%3$s, regexp_replace(%3$s, %4$L, '/*', 'g'))
-      OR %5$L AND %2$L IN (
-        regexp_replace(%3$s, %6$L, '/*', 'g'), regexp_replace(%3$s, %7$L, '/*', 'g')))
-    AND (k.state = 'completed' AND k.response_body <> '{"one_time_secret": true}'
-      OR k.action COLLATE "C" ~ %8$L)$sql$,
-    outline, route, format($sql$regexp_replace(k.action COLLATE "C", %L, '')$sql$, labels),
-    a_sure_id, covers_names IS TRUE, a_hidden_segment, an_id, a_token);
+  holds_secret := format('%s AND (%s AND (%L OR %L AND %s) OR %s)',
+    fits, has_response, action COLLATE "C" ~ a_percent_sign, means_ids, has_ids, is_reported);
+  -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row.
+  -- An unfinished request needs its times and the results of its steps. And a request's path has to
+  -- match that of its steps, because that keeps a client from reading them (see sql/labels.sql).
+  can_change := format($sql$
+    k.state = 'completed' AND abs(k.response_status) NOT IN (102, 307, 308)
+    AND NOT EXISTS (
+      SELECT FROM (
+        SELECT DISTINCT principal_id, request_sha256, action FROM %1$s
+        WHERE ($1 IS NULL OR principal_id = $1) AND response_status BETWEEN 100 AND 102) AS request
+      WHERE request.principal_id = k.principal_id AND request.request_sha256 = k.request_sha256
+      AND starts_with(k.action, regexp_replace(request.action, %2$L, '') || ' '))
+    AND NOT EXISTS (
+      SELECT FROM %1$s AS step
+      WHERE step.principal_id = k.principal_id AND step.request_sha256 = k.request_sha256
+      AND step.action LIKE %3$L AND step.action COLLATE "C" ~ %4$L
+      AND starts_with(step.action, regexp_replace(k.action, %2$L, '') || ' '))$sql$,
+    keys, rules ->> 'labels', outline || ' %', rules ->> 'a_token');
 
   IF row_security_active(keys) THEN
     -- The policy for updates allows only one principal at a time.
@@ -1801,13 +1799,21 @@ BEGIN
           ELSE action
         END
       WHERE ($1 IS NULL OR principal_id = $1) AND %s AND %s$query$, keys, holds_secret, can_change)
-    USING principal, a_token, an_id;
+    USING principal, rules ->> 'a_token', rules ->> 'an_id';
     GET DIAGNOSTICS changed = ROW_COUNT;
     removed := removed + changed;
   END LOOP;
   PERFORM set_config('app.principal', earlier_principal, true);
 
-  EXECUTE format('SELECT count(*) FROM %s AS k WHERE %s', keys, holds_secret) INTO remaining;
+  EXECUTE format('SELECT count(*) FILTER (WHERE %s), count(*) FROM %s AS k WHERE %s AND (%s OR %s)',
+    holds_secret, keys, fits, has_response, has_token)
+  INTO remaining, spared;
+  IF spared > remaining THEN
+    RAISE WARNING 'kept responses that show no sign of a secret: %', spared - remaining USING
+      DETAIL = 'They fit the pattern, but may belong to another route.',
+      HINT = 'List the actions in idempotency_keys, and pass each one that you mean in full. '
+        'Only if you mean all of them, write "%" for "*".';
+  END IF;
   IF remaining > 0 THEN
     RAISE WARNING 'keys of this action that may still hold a secret: %', remaining USING
       DETAIL = 'A key is skipped if its request is unfinished, its response is a 307 or 308, its '
@@ -5783,6 +5789,7 @@ DECLARE
   part_requests uuid[];
   part_keys uuid[];
   silent_since timestamptz;
+  is_recent boolean; -- null stands for steps of any age
   moment timestamptz := clock_timestamp();
   followed uuid[] := requests;
 BEGIN
@@ -5824,44 +5831,61 @@ BEGIN
   -- The work grows with the number of actions times the number of requests, so we take the actions
   -- in batches. There can be very many actions, because all guests share one principal. Most
   -- differ only in their path, so we cut that off, unless a request's action is a bare method.
-  FOR actions IN EXECUTE format($query$
-    SELECT array_agg(action)
-    FROM (
-      SELECT row_number() OVER () * $2 / 10000 AS batch, CASE
-          WHEN EXISTS (SELECT FROM %1$s.idempotency_keys WHERE principal_id = $1 AND action ~ $3)
-          THEN action
-          ELSE regexp_replace(action, $4, '')
-        END AS action
-      FROM %1$s.idempotency_keys
-      WHERE principal_id = $1 AND substr(key::text, 15, 1) = '8' AND $2 > 0
-      GROUP BY 2) AS numbered
-    GROUP BY batch$query$, home)
-    USING principal, cardinality(requests), method || '$', method || ' /[^ ]*'
+  --
+  -- All keys of a user are listed already, so we only need the steps of requests that may be
+  -- running. A first pass finds those requests, and tries only the names of recent steps.
+  FOREACH is_recent IN ARRAY CASE WHEN all_keys IS NULL THEN '{NULL}' ELSE ARRAY[true, false] END
   LOOP
-    -- This statement must not read a table. If it did, Citus would run it on a worker, which lacks
-    -- the grants on our functions.
-    EXECUTE format($query$
-      WITH step AS (
-        SELECT DISTINCT substr(action, place + 1) AS name
-        FROM unnest($3) AS action, generate_series(1, length(action)) AS place
-        WHERE substr(action, place, 1) = ' '
-      )
-      SELECT array_agg(request) AS requests,
-        array_agg(%s.idempotency_key(VARIADIC ARRAY[$1::text, request::text, 'step ' || name]))
-          AS keys
-      FROM unnest($2) AS request, step$query$, home)
-    INTO candidates
-    USING principal, requests, actions;
+    FOR actions IN EXECUTE format($query$
+      SELECT array_agg(action)
+      FROM (
+        SELECT row_number() OVER () * $2 / 10000 AS batch, CASE
+            WHEN EXISTS (SELECT FROM %1$s.idempotency_keys WHERE principal_id = $1 AND action ~ $3)
+            THEN action
+            ELSE regexp_replace(action, $4, '')
+          END AS action
+        FROM %1$s.idempotency_keys
+        WHERE principal_id = $1 AND substr(key::text, 15, 1) = '8' AND $2 > 0
+        AND ($6 IS NULL OR $6 = (created_at >= $5))
+        GROUP BY 2) AS numbered
+      GROUP BY batch$query$, home)
+      USING principal, cardinality(requests), method || '$', method || ' /[^ ]*', silent_since,
+        is_recent
+    LOOP
+      -- This statement must not read a table. If it did, Citus would run it on a worker, which
+      -- lacks the grants on our functions.
+      EXECUTE format($query$
+        WITH step AS (
+          SELECT DISTINCT substr(action, place + 1) AS name
+          FROM unnest($3) AS action, generate_series(1, length(action)) AS place
+          WHERE substr(action, place, 1) = ' '
+        )
+        SELECT array_agg(request) AS requests,
+          array_agg(%s.idempotency_key(VARIADIC ARRAY[$1::text, request::text, 'step ' || name]))
+            AS keys
+        FROM unnest($2) AS request, step$query$, home)
+      INTO candidates
+      USING principal, requests, actions;
+
+      EXECUTE format($query$
+        SELECT array_agg(request) AS requests, array_agg(key) AS keys
+        FROM unnest($2, $3) AS part (request, key)
+        JOIN %s.idempotency_keys USING (key)
+        WHERE principal_id = $1 AND key = ANY ($3)$query$, home)
+      INTO steps
+      USING principal, candidates.requests, candidates.keys;
+      part_requests := part_requests || steps.requests;
+      part_keys := part_keys || steps.keys;
+    END LOOP;
+    EXIT WHEN is_recent IS NOT TRUE;
 
     EXECUTE format($query$
-      SELECT array_agg(request) AS requests, array_agg(key) AS keys
+      SELECT array_agg(DISTINCT request)
       FROM unnest($2, $3) AS part (request, key)
       JOIN %s.idempotency_keys USING (key)
-      WHERE principal_id = $1 AND key = ANY ($3)$query$, home)
-    INTO steps
-    USING principal, candidates.requests, candidates.keys;
-    part_requests := part_requests || steps.requests;
-    part_keys := part_keys || steps.keys;
+      WHERE principal_id = $1 AND key = ANY ($3) AND (created_at >= $4 OR %s)$query$, home, is_held)
+    INTO requests
+    USING principal, part_requests, part_keys, silent_since;
   END LOOP;
 
   -- ANY in place of a join keeps this statement fast even if the statistics expect few keys.
