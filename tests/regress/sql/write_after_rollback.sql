@@ -10,6 +10,10 @@ ROLLBACK \; BEGIN \; COMMIT \; BEGIN \; INSERT INTO late VALUES ('in the third t
 -- A transaction that began in that message cannot commit later either.
 BEGIN; SELECT open(1); SAVEPOINT handler;
 ROLLBACK AND CHAIN; ROLLBACK AND CHAIN; INSERT INTO late VALUES ('chained'); COMMIT;
+-- The first message of a database opens a request of its own, to add its principal.
+BEGIN; DELETE FROM principals WHERE id = idempotency_key('messages'); SELECT open(1); SAVEPOINT handler;
+SELECT idempotency_begin_message(key(2), 'billing', sha256(''), '1 day');
+ROLLBACK \; INSERT INTO late VALUES ('after the first message');
 SELECT count(*) FROM late;
 -- The next message can write. It may come from another client of a pooler.
 BEGIN; SELECT open(1); SAVEPOINT handler; ROLLBACK; INSERT INTO late VALUES ('next message');
