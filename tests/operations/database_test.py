@@ -218,3 +218,18 @@ def test_the_cleanup_waits_longer_only_for_the_partition_that_is_needed_next(
     session.execute("CALL idempotency_cleanup()")
     waits = value(session, "SELECT array_agg(timeout ORDER BY n) FROM waits")
     assert waits == ["750ms", "750ms", "50ms", "50ms"]
+
+
+def test_a_parallel_query_that_loads_the_library_keeps_the_settings(database: Database) -> None:
+    run("migrations/migrate", "up", database.conninfo("postgres"))
+    database.connect().execute(
+        """SELECT idempotency_configure('key_ttl', '30 days');
+        CREATE TABLE orders WITH (parallel_workers = 2) AS SELECT generate_series(1, 1000) AS id;
+        CREATE FUNCTION key_of(id integer) RETURNS uuid LANGUAGE plpgsql STABLE PARALLEL SAFE
+        AS 'BEGIN RETURN idempotency_key(id::text); END'"""
+    )
+    session = database.connect(options="-c parallel_setup_cost=0")
+    query = "SELECT key_of(max(id)) FROM orders"
+    assert "Gather" in str(session.execute(f"EXPLAIN {query}").fetchall())
+    session.execute(query)
+    assert value(session, "SELECT idempotency_setting('key_ttl')::interval = '30 days'")
