@@ -13,6 +13,16 @@ from stock_server import free_port
 
 JOB = Path(__file__).resolve().parents[2] / os.getenv("BUILD", "build") / "tests/short_job"
 EXITS = int(os.getenv("EXITS", "10"))
+WITH_LEGACY_PROVIDER = """
+openssl_conf = start
+[start]
+providers = providers
+[providers]
+default = active
+legacy = active
+[active]
+activate = 1
+"""
 
 pytestmark = pytest.mark.parametrize("owner", ["local", "global", "exit"])
 
@@ -31,6 +41,14 @@ def run_job(conninfo: str, owner: str, work: str) -> int:
 @pytest.mark.parametrize("work", ["burst", "deadline"])
 def test_job_does_not_crash(conninfo: str, owner: str, work: str) -> None:
     assert Counter(run_job(conninfo, owner, work) for _ in range(EXITS)) == {0: EXITS}
+
+
+def test_job_does_not_use_an_unloaded_provider_of_openssl(
+    conninfo: str, owner: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "openssl.cnf").write_text(WITH_LEGACY_PROVIDER)
+    monkeypatch.setenv("OPENSSL_CONF", str(tmp_path / "openssl.cnf"))
+    assert run_job(conninfo, owner, "burst") == 0
 
 
 def test_job_waits_for_a_slow_login(conninfo: str, owner: str) -> None:
