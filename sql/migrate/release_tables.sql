@@ -9,7 +9,7 @@ BEGIN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = format('pg_idempotency has not created the table %s', keys),
       DETAIL = 'It lacks the comment of the migration.',
-      HINT = format('If you are sure, run: DROP TABLE %s;', keys);
+      HINT = 'Check whether your application needs its rows. If not, drop the table yourself.';
   END IF;
 END
 $$;

@@ -48,8 +48,8 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'row-level security hides keys from the owner of their table',
       DETAIL = 'The policies of idempotency_keys are forced on its owner, who reads it for you.',
-      HINT = format('Run: CREATE POLICY reports ON %s FOR SELECT TO %I USING (true);',
-        keys, CURRENT_USER);
+      HINT = format('If that role may read the keys of all users, run: '
+        'CREATE POLICY reports ON %s FOR SELECT TO %I USING (true);', keys, CURRENT_USER);
   END IF;
   RETURN keys;
 END

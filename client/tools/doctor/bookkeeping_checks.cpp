@@ -24,17 +24,16 @@ WITH {key_table}, {stored_setting}, writer AS (
     coalesce(replace(texts[1], '""', '"'), lower(texts[2])) AS schema
 ), of_role AS (
   SELECT * FROM stored WHERE name = 'idempotency.bookkeeping_tables' AND setrole <> 0
-), list AS (  -- a corrected list goes between command and end_of_command
-  SELECT ', in the list of ' || scope AS origin, value AS tables,
-    format('ALTER %s SET idempotency.bookkeeping_tables = ', scope) AS command, ';' AS end_of_command
+), list AS (
+  SELECT ', in the list of ' || scope AS origin, value AS tables, 'ALTER ROLE' AS command
   FROM of_role
   UNION ALL
-  SELECT '', {schema}.idempotency_setting('bookkeeping_tables'::text), format('SELECT %I.idempotency_configure(''bookkeeping_tables'', ', nspname), ');'
-  FROM installed WHERE NOT EXISTS (SELECT FROM of_role WHERE rolname = SESSION_USER)
+  SELECT '', {schema}.idempotency_setting('bookkeeping_tables'::text), 'idempotency_configure'
+  WHERE NOT EXISTS (SELECT FROM of_role WHERE rolname = SESSION_USER)
 ), entry AS (
-  SELECT list.*, place, btrim(text, E' \t\r\n') AS text, parts[cardinality(parts)] AS relname,
+  SELECT list.*, btrim(text, E' \t\r\n') AS text, parts[cardinality(parts)] AS relname,
     CASE cardinality(parts) WHEN 2 THEN parts[1] END AS schema
-  FROM list, string_to_table(btrim(tables), ',') WITH ORDINALITY AS split (text, place), CAST(parse_ident(text) AS name[]) AS parts
+  FROM list, string_to_table(btrim(tables), ',') AS split (text), CAST(parse_ident(text) AS name[]) AS parts
 ), relation AS NOT MATERIALIZED (
   SELECT n.nspname AS schema, c.relname, c.relkind, c.relkind IN ('r', 'p', 'f') AS is_table, format('%I.%I', n.nspname, c.relname) AS label
   FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = c.relnamespace WHERE c.relpersistence <> 't'
@@ -54,17 +53,13 @@ WITH {key_table}, {stored_setting}, writer AS (
     SELECT count(*), min(r.label) AS label, count(*) FILTER (WHERE r.relname = e.relname AND e.schema IS NULL) AS exact
     FROM relation AS r
     WHERE r.is_table AND lower(r.relname) = lower(e.relname) AND (e.schema IS NULL OR lower(r.schema) = lower(e.schema))) AS alike
-), corrected AS (  -- each finding of a list has the same remedy, so that one cannot undo another
-  SELECT origin, command || quote_literal(coalesce(string_agg(CASE WHEN is_fine THEN text ELSE correction END, ', ' ORDER BY place), ''))
-    || end_of_command AS remedy
-  FROM judged GROUP BY origin, command, end_of_command
 ), citus AS (
   SELECT WHERE to_regclass('pg_catalog.pg_dist_object') IS NOT NULL
 )
 SELECT 'ok', coalesce('a write to these tables does not mark a key: ' || string_agg(DISTINCT text, ', '), 'no table is listed, so each write marks its key'), ''
 FROM entry
 UNION ALL
-SELECT DISTINCT 'warning', 'bookkeeping_tables has no effect with Citus, where each write marks its key' || origin, command || quote_literal('') || end_of_command
+SELECT DISTINCT 'warning', 'bookkeeping_tables has no effect with Citus, where each write marks its key' || origin, format('-- Empty the list with %s.', command)
 FROM entry, citus
 UNION ALL
 SELECT 'warning', concat('bookkeeping_tables: ', text, CASE
@@ -72,8 +67,8 @@ SELECT 'warning', concat('bookkeeping_tables: ', text, CASE
     WHEN correction IS NULL THEN ' is not a table'
     WHEN is_exact THEN ' is not on the search_path of any role that writes keys, so list ' || correction
     ELSE format(' is not a table, but %s is. Names with capital letters need double quotes', correction) END, origin),
-  E'-- Your services read the list when they connect.\n' || remedy
-FROM judged JOIN corrected USING (origin)
+  format('-- Correct or remove that name with %s. Your services read the list when they connect.', command)
+FROM judged
 WHERE NOT is_fine AND NOT EXISTS (SELECT FROM citus))sql";
 
 }  // namespace

@@ -84,23 +84,18 @@ constexpr std::string_view held_key = R"(held AS (
 /// The command that applies what is pending. It finds the schema. $1: migrate
 constexpr std::string_view migrate_up = R"(format('$ %s up "$CONNINFO"', $1::text))";
 
-/// Ends the session a of pg_stat_activity, unless it has gone back to work.
+/// What to do about the session a of pg_stat_activity.
 constexpr std::string_view end_if_idle = R"(CASE
     WHEN a.state LIKE 'idle in transaction%' THEN
-      format('SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = %s AND state LIKE ''idle in transaction%%'';', a.pid)
+      '-- Let its program end the transaction. If that program is stuck, pg_terminate_backend ends the session and undoes its work.'
     WHEN a.state IS NULL AND current_setting('is_superuser') = 'on' THEN  -- who looks as the owner
       format('SELECT state, query FROM pg_stat_activity WHERE pid = %s;', a.pid)
     WHEN a.state IS NULL THEN format('GRANT pg_monitor TO %I;', CURRENT_USER)
     ELSE '-- This session is working. Wait until it ends.' END)";
 
-/// Restarts the server. Debian names a cluster like 15/main, and without that name, all clusters would restart.
-constexpr std::string_view restart =
-    R"(concat(E'-- Run this at a quiet time, because it ends all sessions.\n$ sudo systemctl restart postgresql',
-  '@' || replace(substring(current_setting('cluster_name') FROM '^[0-9]+/[a-zA-Z0-9_.]+$'), '/', '-')))";
-
-/// Ends the prepared transaction gid.
+/// What to do about a prepared transaction.
 constexpr std::string_view end_prepared =
-    R"(format(E'-- The program that prepared it knows how it must end. To commit it:\nCOMMIT PREPARED %1$L;\n-- Otherwise: ROLLBACK PREPARED %1$L;', gid))";
+    "'-- Only the program that prepared it knows whether it needs COMMIT PREPARED or ROLLBACK PREPARED.'";
 
 /// The table with its partitions.
 constexpr std::string_view part = R"(part AS (
@@ -109,7 +104,7 @@ constexpr std::string_view part = R"(part AS (
 ))";
 
 /// The parts by the names in braces.
-constexpr std::array<std::pair<std::string_view, std::string_view>, 13> fragments{{
+constexpr std::array<std::pair<std::string_view, std::string_view>, 12> fragments{{
     {"{key_table}", key_table},
     {"{installed}", installed},  // which {key_table} contains, like the next
     {"{has_our_columns}", has_our_columns},
@@ -120,7 +115,6 @@ constexpr std::array<std::pair<std::string_view, std::string_view>, 13> fragment
     {"{held_key}", held_key},
     {"{migrate_up}", migrate_up},
     {"{end_if_idle}", end_if_idle},
-    {"{restart}", restart},
     {"{end_prepared}", end_prepared},
     {"{part}", part},
 }};
