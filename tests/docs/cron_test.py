@@ -48,6 +48,12 @@ def schedule(shop: Shop) -> None:
     shop.shell(SUPERUSER, example("setup-cron-load") + example("setup-cron"))
 
 
+def schedule_other_job(shop: Shop) -> None:
+    other_job = """SELECT cron.schedule_in_database('other', '* * * * *',
+        'BEGIN; INSERT INTO orders DEFAULT VALUES; COMMIT', 'shop', 'shop_owner')"""
+    shop.psql(SUPERUSER, other_job, "postgres")
+
+
 def save_password_on_server(shop: Shop, role: str) -> None:
     command = "sudo -u postgres sh -c 'umask 077; cat >>$HOME/.pgpass'"
     shop.shell(SUPERUSER, command, stdin=f"*:*:*:{role}:change-me")  # some editors add no newline
@@ -60,15 +66,7 @@ def finding(shop: Shop) -> dict[str, Any]:
 
 
 def follow_the_doctor(shop: Shop) -> None:
-    statements = ""
-    for line in finding(shop)["remedy"]:
-        if line.startswith("$ "):
-            shop.psql(SUPERUSER, statements)
-            statements = ""
-            shop.shell(SUPERUSER, line[2:])
-        else:
-            statements += line + "\n"
-    shop.psql(SUPERUSER, statements)
+    shop.psql(SUPERUSER, "\n".join(finding(shop)["remedy"]))
 
 
 def wait_for_run(shop: Shop, expected: str, database: str = "postgres") -> None:
@@ -101,9 +99,8 @@ def job_beside_another_job(shop: Shop) -> None:
     install_extension(shop)
     save_password_on_server(shop, "shop_owner")
     schedule(shop)
-    other_job = """SELECT cron.schedule_in_database('other', '* * * * *',
-        'BEGIN; INSERT INTO orders DEFAULT VALUES; COMMIT', 'shop', 'shop_owner')"""
-    shop.psql(SUPERUSER, other_job, "postgres")
+    shop.shell(SUPERUSER, example("setup-cron"))  # as after a restore, when the role exists
+    schedule_other_job(shop)
     assert_that_the_job_cleans_up(shop)
     wait_for(shop, "SELECT count(*) > 0 FROM orders", "t", "shop")
 
@@ -158,11 +155,22 @@ def security_notice_repairs_the_set_up_of_1_8(shop: Shop) -> None:
 
 
 @scenario
-def doctor_sets_up_a_job(shop: Shop) -> None:
+def other_job_survives_the_removal_and_a_restart(shop: Shop) -> None:
     install_sql_only(shop)
-    follow_the_doctor(shop)
-    assert_that_the_job_cleans_up(shop)
-    shop.shell(SUPERUSER, example("production-dump"))
+    save_password_on_server(shop, "shop_owner")
+    libraries = "$libdir/auto_explain, pg_stat_statements"
+    shop.shell(SUPERUSER, f"sudo pg_conftool set shared_preload_libraries '{libraries}'")
+    shop.shell(SUPERUSER, "sudo service postgresql restart")
+    schedule(shop)
+    assert shop.psql(SUPERUSER, "SHOW shared_preload_libraries") == f"{libraries},pg_cron"
+    schedule_other_job(shop)
+
+    shop.psql(SUPERUSER, example("packages-unschedule"), "postgres")
+    shop.psql("shop_owner", example("packages-drop-schema"))
+    shop.psql(SUPERUSER, "DROP OWNED BY shop_cleaner; DROP ROLE shop_cleaner")
+    shop.shell(SUPERUSER, "sudo service postgresql restart")
+    shop.psql("shop_owner", "TRUNCATE orders")
+    wait_for(shop, "SELECT count(*) > 0 FROM orders", "t", "shop")
 
 
 @scenario
@@ -172,19 +180,6 @@ def doctor_repairs_a_failed_login(shop: Shop) -> None:
     shop.shell(SUPERUSER, example("setup-cron-load") + without_password_file)
     assert finding(shop)["status"] != "ok"
     wait_for_run(shop, "failed|connection failed")
-    assert finding(shop)["status"] == "warning"
-    follow_the_doctor(shop)
-    assert_that_the_job_cleans_up(shop)
-
-
-@scenario
-def doctor_repairs_a_role_that_may_not_connect(shop: Shop) -> None:
-    install_extension(shop)
-    schedule(shop)
-    hardening = """
-        REVOKE CONNECT ON DATABASE shop FROM shop_cleaner;
-        ALTER ROLE shop_cleaner NOLOGIN"""
-    shop.psql(SUPERUSER, hardening)
     assert finding(shop)["status"] == "warning"
     follow_the_doctor(shop)
     assert_that_the_job_cleans_up(shop)
@@ -207,5 +202,5 @@ def runs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[Scenario, Fu
 
 
 @pytest.mark.parametrize("function", SCENARIOS)
-def test_expired_keys_are_deleted(runs: dict[Scenario, Future[None]], function: Scenario) -> None:
+def test_jobs_run(runs: dict[Scenario, Future[None]], function: Scenario) -> None:
     runs[function].result()

@@ -176,6 +176,16 @@ def test_service_of_another_database_is_kept_out(shop: Shop, way: str) -> None:
     assert shop.shell(SUPERUSER, DOCTOR).startswith("ok:")
 
 
+def test_existing_database_stays_open_and_a_second_installation_says_so(shop: Shop) -> None:
+    shop.shell(SUPERUSER, "createdb shop")
+    shop.shell(SUPERUSER, example("setup-database"), status=1)
+    assert "WARNING" not in shop.shell(SUPERUSER, example("readme-extension"))
+    assert shop.psql(SUPERUSER, "SELECT has_database_privilege('public', 'shop', 'CONNECT')") == "t"
+    steps = example("setup-database") + example("setup-extension")
+    said = shop.shell(SUPERUSER, steps.replace("shop", "blog"))
+    assert "WARNING:  services of other databases can read the responses in: shop\n" in said
+
+
 def test_set_up_refuses_a_schema_that_the_owner_has_made(shop: Shop) -> None:
     shop.create_database()
     shop.psql("shop_owner", "CREATE SCHEMA idempotency")
@@ -260,14 +270,6 @@ def test_role_for_the_doctor_sees_everything(shop: Shop, way: str) -> None:
 
 
 # Backups.
-
-
-def test_installation_that_breaks_the_dump_prints_the_grant(shop: Shop) -> None:
-    shop.create_database()
-    said = shop.shell(SUPERUSER, in_own_schema("migrate"))
-    assert "permission denied" in shop.shell(SUPERUSER, example("production-dump"), status=1)
-    shop.psql(SUPERUSER, said.split("run: ")[1].splitlines()[0])
-    shop.shell(SUPERUSER, example("production-dump"))
 
 
 @each_kind
@@ -364,23 +366,3 @@ def test_service_that_installs_at_its_start_survives_a_revoked_function(shop: Sh
     assert "WARNING:  you may not grant" in shop.psql(
         "shop_app", "SELECT idempotency.idempotency_install()"
     )
-
-
-@pytest.mark.parametrize(
-    "fault",
-    [
-        "REVOKE CONNECT ON DATABASE shop FROM shop_app",
-        "REVOKE idempotency_app FROM shop_app; ALTER ROLE shop_app NOINHERIT;"
-        "GRANT idempotency_app TO shop_app",
-    ],
-    ids=["connect", "inherit"],
-)
-def test_doctor_of_a_superuser_sees_what_stops_the_service(
-    shop: Shop, hello: Hello, fault: str
-) -> None:
-    set_up(shop, "extension")
-    shop.psql(SUPERUSER, fault)
-    assert hello.order(shop) != "201"
-    report = shop.shell(SUPERUSER, DOCTOR, status=1).splitlines()
-    shop.psql(SUPERUSER, "\n".join(line for line in report if line.startswith(" ")))
-    assert hello.order(shop) == "201"

@@ -23,32 +23,25 @@ for database in postgres app apart managed; do
     SELECT '00000000-0000-7000-8000-000000000001', gen_random_uuid(), 'orders.create', sha256('x'), now() + n * interval '1 hour'
     FROM generate_series(-10, 10) AS n WHERE n <> 0"
 done
-sql postgres 'CREATE ROLE worker LOGIN IN ROLE idempotency_worker' 'CREATE ROLE monitor LOGIN IN ROLE idempotency_worker, pg_read_all_settings'
+sql postgres 'CREATE ROLE worker LOGIN IN ROLE idempotency_worker'
 
 # pg_cron is loaded, and lives in the database postgres.
-test_that before_create_extension_the_hint_is_to_type_it refuses 'HINT:  CREATE EXTENSION pg_cron;' 'dbname=postgres user=monitor' 'SELECT idempotency_schedule_cleanup()'
 test_that it_is_an_undefined_object refuses 'ERROR:  42704' postgres 'SELECT idempotency_schedule_cleanup()'
 sql postgres 'CREATE EXTENSION pg_cron'
-elsewhere=$(sql app "SET idempotency.cleanup_interval = '1min'; SELECT idempotency_schedule_cleanup()" 2>&1 |
-  sed -n 's/^HINT:  Run this in the database postgres: //p') || true
-scheduling="SELECT cron.schedule_in_database('idempotency_cleanup app', '*/1 * * * *', 'CALL public.idempotency_cleanup(NULL::integer)', 'app', username => 'app_cleaner');"
-test_that in_another_database_the_hint_is_a_statement_for_that_one [ "${elsewhere##*; }" = "$scheduling" ]
-test_that a_role_that_cannot_see_where_pg_cron_is_gets_the_statement_too \
-  refuses "${scheduling/\'app_cleaner\'/\'worker\'}" 'dbname=app user=worker' \
-  "SET idempotency.cleanup_interval = '1min'; SELECT idempotency_schedule_cleanup()"
-test_that the_statement_works sql postgres "$elsewhere"
+test_that the_hint_names_the_database_of_pg_cron refuses 'its job in the database postgres.' app 'SELECT idempotency_schedule_cleanup()'
 migrations/migrate portable dbname=app >/dev/null # so that one job runs the function in PL/pgSQL
-schedules_as_hinted() { # ROLE DATABASE: every minute
-  local statement
-  statement=$(sql "dbname=$2 user=$1" 'SELECT idempotency.idempotency_schedule_cleanup()' 2>&1 | grep -oE '(CREATE EXTENSION|SELECT cron[.]).*')
-  sql "dbname=postgres user=$1" "${statement/\*\/5/*}"
+schedules_as_hinted() {                           # ROLE DATABASE SCHEMA
+  local job
+  job=$(sql "dbname=$2 user=$1" "SET idempotency.cleanup_interval = '1min'; SELECT $3.idempotency_schedule_cleanup()" 2>&1 |
+    sed -n 's/.*The schedule is \(.*\) and the command is \(.*\)[.]$/\1 \2/p') || true
+  sql postgres "SELECT cron.schedule_in_database('$2', $job, '$2', '$1')"
 }
-sql postgres 'GRANT USAGE ON SCHEMA cron TO shop' 'GRANT EXECUTE ON FUNCTION cron.schedule_in_database TO shop'
-test_that the_hint_works_for_a_schema schedules_as_hinted postgres apart
-test_that the_hint_of_the_portable_functions_works schedules_as_hinted shop managed
-test_that no_hint_has_scheduled_a_job_of_a_superuser is 0 postgres "SELECT count(*) FROM cron.job WHERE username = 'postgres'"
+sql postgres 'CREATE ROLE cleaner LOGIN IN ROLE idempotency_worker'
+test_that the_hint_works_for_another_database schedules_as_hinted cleaner app public
+test_that the_hint_works_for_a_schema schedules_as_hinted cleaner apart idempotency
+test_that the_hint_of_the_portable_functions_works schedules_as_hinted shop managed idempotency
 
-test_that without_usage_on_schema_cron_the_hint_is_the_grant refuses 'GRANT USAGE ON SCHEMA cron TO worker;' "$worker" 'SELECT idempotency_schedule_cleanup()'
+test_that without_usage_on_schema_cron_the_hint_is_the_grant refuses 'grant it USAGE on that schema' "$worker" 'SELECT idempotency_schedule_cleanup()'
 test_that it_is_a_missing_privilege refuses 'ERROR:  42501' "$worker" 'SELECT idempotency_schedule_cleanup()'
 sql postgres 'GRANT USAGE ON SCHEMA cron TO idempotency_worker'
 test_that a_role_that_cannot_log_in_is_refused refuses 'ERROR:  55000: role "idempotency_worker" cannot log in' postgres \

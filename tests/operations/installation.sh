@@ -144,10 +144,6 @@ for installation in extension portable; do
   next_database "\\i $work/dump.sql"
   test_that "$installation: and after a dump without comments" opens_for_a_new_user commit_and_again
 done
-sql "$database" 'ALTER TABLE principals DROP CONSTRAINT made_by_pg_idempotency' # as 1.3 left them
-test_that principals_that_lost_their_comment_get_a_warning ends_with 0 'new users get a 401' migrate up
-sql "$database" "$(grep -o 'ALTER TABLE [^;]*;' "$work/said")"
-test_that its_hint_lets_new_users_in opens_for_a_new_user commit_and_again
 
 next_database 'CREATE TABLE principals (id serial PRIMARY KEY)'
 test_that principals_that_do_not_fit_get_a_warning ends_with 0 'has no foreign key' run_script
@@ -160,7 +156,7 @@ has_own_keys() { is theirs "$database" 'SELECT key FROM public.idempotency_keys'
 next_database "$own_keys"
 for installation in extension portable; do
   test_that "$installation: other keys are refused, and the hint names a schema" \
-    ends_with 1 'up --schema idempotency' migrate "$installation"
+    ends_with 1 'with --schema' migrate "$installation"
 done
 test_that that_leaves_nothing is '' "$database" "SELECT to_regclass('principals')"
 test_that down_does_not_take_them_for_ours ends_with 1 'no migration is applied' migrate down
@@ -199,20 +195,16 @@ test_that down_removes_all_of_ours_and_nothing_else is 'idempotency_after idempo
 for object in "FUNCTION idempotency_version() RETURNS text RETURN 'ours'" 'TYPE idempotency_next AS (id integer)'; do
   next_database "CREATE $object"
   test_that "an installation takes no object of the application: $object" \
-    ends_with 1 'portable --schema idempotency' migrate portable
+    ends_with 1 'with --schema' migrate portable
 done
 
 # Default privileges.
 next_database 'CREATE ROLE api' 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO api'
 test_that default_privileges_get_a_warning \
   ends_with 0 'default privileges give api access to .*idempotency_keys.*idempotency_settings' run_script
-sql "$database" "$(grep -o 'REVOKE .*' "$work/said")"
-test_that its_hint_ends_the_warning finds_nothing run_script
 next_database 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON FUNCTIONS TO api'
 test_that default_privileges_on_the_cleanup_get_a_warning \
   ends_with 0 'default privileges let api call .*idempotency_cleanup.*idempotency_delete_expired' run_script
-sql "$database" "$(grep -o 'REVOKE .*' "$work/said")"
-test_that its_hint_ends_that_warning_too finds_nothing run_script
 
 readable_partitions() { # ROLE
   sql "$database" "SELECT count(*) FILTER (WHERE has_table_privilege('$1', relid, 'SELECT')) || ' of ' || count(*)

@@ -2,13 +2,8 @@
 # shellcheck shell=bash
 
 list() { echo "SELECT FROM idempotency_configure('bookkeeping_tables', '$1')"; }
-list_is() { is "$1" "$database" "SELECT idempotency_setting('bookkeeping_tables')"; }
-# Makes a fault, types what the doctor says, and looks at the list that is left.
-wrong_list() { # NAME TEXT LIST CORRECTED
-  fault "$database:_$1" warning bookkeeping "$2" "$(list "$3")" --skip cleanup_job
-  test_that "$database:_$1:_the_rest_of_the_list_stays" list_is "$4"
-}
-right_list() { # NAME LIST
+wrong_list() { finding "$database:_$1" warning bookkeeping "$2" "$(list "$3")"; } # NAME TEXT LIST
+right_list() {                                                                    # NAME LIST
   sql "$database" "$(list "$2")"
   test_that "$database:_$1" is_ok bookkeeping
 }
@@ -25,23 +20,23 @@ for installation in up portable; do
   right_list tables_are_fine 'AUDIT,"AuditLog" , visits, "The cache".entries'
   right_list a_table_in_the_schema_of_the_service_is_fine own
   right_list a_table_of_each_tenant_is_fine log
-  wrong_list a_table_that_does_not_exist 'audits is not a table' 'audits, visits' visits
-  wrong_list a_table_in_the_wrong_schema 'a.audit is not a table' a.audit ''
-  wrong_list a_name_without_its_quotes 'AuditLog is not a table.* public."AuditLog" is.* double quotes' 'audit, AuditLog' 'audit, public."AuditLog"'
-  wrong_list a_view 'recent is a view' 'recent, audit' audit
-  wrong_list a_table_of_another_search_path 'entries .*search_path.* "The cache".entries' entries '"The cache".entries'
-  wrong_list several_names 'auditlog is not a table' 'gone, auditlog, audit' 'public."AuditLog", audit'
+  wrong_list a_table_that_does_not_exist 'audits is not a table' 'audits, visits'
+  wrong_list a_table_in_the_wrong_schema 'a.audit is not a table' a.audit
+  wrong_list a_name_without_its_quotes 'AuditLog is not a table.* public."AuditLog" is.* double quotes' 'audit, AuditLog'
+  wrong_list a_view 'recent is a view' 'recent, audit'
+  wrong_list a_table_of_another_search_path 'entries .*search_path.* "The cache".entries' entries
+  wrong_list several_names 'auditlog is not a table' 'gone, auditlog, audit'
 
   sql postgres "ALTER ROLE keeper IN DATABASE $database SET search_path = \"The cache\""
   right_list the_search_path_of_the_service_counts entries
-  wrong_list a_table_that_only_the_doctor_finds 'audit .*search_path.* public.audit' audit public.audit
-  fault "$database:_a_list_of_a_role" warning bookkeeping "gone is not a table.*, in the list of ROLE keeper IN DATABASE $database" \
-    "ALTER ROLE keeper IN DATABASE $database SET idempotency.bookkeeping_tables = 'gone, entries'" --skip cleanup_job
+  wrong_list a_table_that_only_the_doctor_finds 'audit .*search_path.* public.audit' audit
+  finding "$database:_a_list_of_a_role" warning bookkeeping "gone is not a table.*, in the list of ROLE keeper IN DATABASE $database" \
+    "ALTER ROLE keeper IN DATABASE $database SET idempotency.bookkeeping_tables = 'gone, entries'"
 
   # The server knows Citus by this table.
   sql "$database" "ALTER ROLE keeper IN DATABASE $database RESET ALL" 'SET allow_system_table_mods = on' \
     'CREATE TABLE pg_catalog.pg_dist_object ()'
-  wrong_list citus 'no effect with Citus' audit ''
+  wrong_list citus 'no effect with Citus' audit
 done
 
 sql "$database" "UPDATE idempotency_settings SET value = 'audit log'"

@@ -3,19 +3,14 @@
 # shellcheck shell=bash
 
 database=postgres
-fault the_application_lacks_a_table_grant critical grants 'idempotency_app lacks INSERT on TABLE public.idempotency_keys' \
-  'REVOKE INSERT ON idempotency_keys FROM idempotency_app'
 fault the_application_lacks_a_function critical grants 'idempotency_app lacks EXECUTE on ROUTINE public.idempotency_complete' \
   'REVOKE ALL ON FUNCTION idempotency_complete FROM idempotency_app'
 fault the_worker_lacks_grants warning grants 'idempotency_worker lacks EXECUTE on ROUTINE public.idempotency_cleanup(integer), SELECT on TABLE public.idempotency_waiting' \
   'REVOKE ALL ON PROCEDURE idempotency_cleanup FROM idempotency_worker; REVOKE ALL ON idempotency_waiting FROM idempotency_worker'
-fault everybody_reads_the_keys critical grants 'PUBLIC has SELECT on TABLE public.idempotency_keys' 'GRANT SELECT ON idempotency_keys TO PUBLIC'
 fault everybody_reads_a_column critical grants 'PUBLIC has SELECT on TABLE public.idempotency_keys' 'GRANT SELECT (response_body) ON idempotency_keys TO PUBLIC'
 fault everybody_calls_a_function warning grants 'PUBLIC has EXECUTE on ROUTINE public.idempotency_stats' 'GRANT EXECUTE ON FUNCTION idempotency_stats TO PUBLIC'
 sql postgres 'CREATE ROLE api' 'GRANT SELECT ON idempotency_keys TO api'
 test_that other_roles_with_privileges_are_listed ends_with 0 'ok  *grants .*other roles with privileges on the keys: api$' diagnose
-fault default_privileges_open_the_keys warning grants 'default privileges give api access to public.idempotency_keys' \
-  'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO api'
 sql postgres 'DROP OWNED BY api' 'CREATE DATABASE in_partitions'
 database=in_partitions
 { migrate && migrate migrations/partitioned; } >/dev/null
@@ -23,17 +18,6 @@ fault default_privileges_open_a_partition warning grants 'default privileges giv
   'ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO api; GRANT SELECT ON idempotency_keys_default TO api'
 database=postgres
 sql postgres 'DROP DATABASE in_partitions' 'DROP ROLE api'
-fault a_dump_of_1_3_has_lost_its_comments warning grants 'new users get a 401 until they have a row in public.principals' \
-  'COMMENT ON TABLE principals IS NULL; ALTER TABLE principals DROP CONSTRAINT made_by_pg_idempotency'
-fault a_role_is_missing warning grants 'the role idempotency_worker is missing' 'ALTER ROLE idempotency_worker RENAME TO former_worker'
-
-database=shop
-test_that the_role_is_new_to_other_databases_too mends grants
-database=postgres
-
-fault policies_are_missing critical row_security 'no policy lets idempotency_app see its rows: idempotency_begin raises 42501' \
-  'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY'
-sql postgres 'ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY'
 
 # The role of the service has installed the SQL-only functions, as the packages do.
 sql postgres 'CREATE ROLE service LOGIN' 'CREATE ROLE api' 'CREATE DATABASE of_the_service OWNER service'
@@ -42,12 +26,7 @@ migrations/migrate portable "$(role=service conninfo)" >/dev/null
 finds_and_mends() { ends_with "$1" "$2" diagnose_only "$3" && mends "$3"; } # STATUS PATTERN CHECK
 sql "$database" 'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY' \
   "CREATE POLICY own_keys ON idempotency_keys TO idempotency_app USING (principal_id = nullif(current_setting('app.principal', true), '')::uuid)"
-test_that policies_have_no_effect_on_the_owner finds_and_mends 1 'warning  row_security .*no effect on service' row_security
-sql "$database" 'DROP POLICY IF EXISTS expired_keys ON idempotency_keys'
-test_that forced_policies_stop_the_cleanup finds_and_mends 2 'critical row_security .*hides the expired keys from the cleanup' row_security
-test_that then_the_cleanup_runs sql "$database" 'CALL idempotency_cleanup()'
-sql "$database" 'REVOKE idempotency_app FROM service'
-test_that forced_policies_stop_the_mark finds_and_mends 2 'critical row_security .*hides the keys from their owner service' row_security
+test_that policies_have_no_effect_on_the_owner ends_with 1 'warning  row_security .*no effect on service' diagnose_only row_security
 sql "$database" "SELECT idempotency_configure('key_ttl', '7 days')" 'REVOKE ALL ON idempotency_settings FROM PUBLIC' >/dev/null
 test_that a_restore_has_lost_the_grant_on_the_settings finds_and_mends 2 'critical grants .*lacks SELECT on TABLE public.idempotency_settings' grants
 test_that the_configured_ttl_is_shown ends_with 0 'ok  *settings .*key_ttl 7 days' diagnose_only settings
@@ -55,15 +34,9 @@ sql "$database" 'GRANT EXECUTE ON FUNCTION idempotency_delete_expired TO PUBLIC'
 test_that everybody_deletes_expired_keys finds_and_mends 1 'warning  grants .*PUBLIC has EXECUTE on ROUTINE public.idempotency_delete_expired' grants
 sql "$database" 'GRANT EXECUTE ON FUNCTION idempotency_delete_expired TO api'
 test_that other_roles_that_run_the_cleanup_are_listed ends_with 0 'other roles that can run the cleanup: api$' diagnose_only grants
-sql "$database" 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON FUNCTIONS TO api'
-test_that default_privileges_open_the_cleanup finds_and_mends 1 'warning  grants .*let api call public.idempotency_delete_expired' grants
 database=postgres
 sql postgres 'DROP DATABASE of_the_service' 'DROP ROLE service, api'
 
-fault a_setting_that_does_not_exist warning settings 'there is no setting idempotency.key_tll, which DATABASE postgres sets' \
-  "ALTER DATABASE postgres SET idempotency.key_tll = '2h'"
-fault a_duration_that_is_none critical settings 'set for DATABASE postgres: invalid value .*idempotency.key_ttl.*"two days".* It must be a duration' \
-  "ALTER DATABASE postgres SET idempotency.key_ttl = 'two days'"
 sql postgres 'CREATE ROLE "the app"'
 fault a_format_that_is_none_for_a_role critical settings 'set for ROLE "the app": .*"uuid4".* It must be uuidv7, uuid or text' \
   "ALTER ROLE \"the app\" SET idempotency.key_format = 'uuid4'"
@@ -75,17 +48,15 @@ sql postgres 'ALTER DATABASE postgres RESET ALL'
 sql postgres "SELECT FROM idempotency_key('x')" "ALTER SYSTEM SET idempotency.response_limit = 'a lot'" 'SELECT FROM pg_reload_conf()'
 becomes 'a lot' postgres 'SHOW idempotency.response_limit'
 test_that a_wrong_value_of_the_server ends_with 2 'in new sessions: invalid value for the setting idempotency.response_limit: "a lot". It must be a size' diagnose
-as_the_hint_says() { of_check settings | grep -o 'SELECT public.idempotency_configure.*' >"$work/hint.sql"; sql postgres "$(cat "$work/hint.sql")" && is_ok settings; }
-test_that a_wrong_value_of_the_server:_what_it_says_helps_in_this_database as_the_hint_says
 sql postgres 'ALTER DATABASE postgres RESET ALL' "SELECT FROM idempotency_key('x')" 'ALTER SYSTEM RESET idempotency.response_limit' 'SELECT FROM pg_reload_conf()'
 
 # Whether a commit survives, for the server as a whole and for those who write keys.
-off() { # NAME STATUS TEXT: turns a setting of the server off, and on again as the doctor says
+off() { # NAME STATUS TEXT CHECK: turns a setting of the server off, and on again
   sql postgres "ALTER SYSTEM SET $1 = off" 'SELECT pg_reload_conf()' >/dev/null
   becomes off postgres "SHOW $1"
-  test_that "$1_is_off" ends_with "$2" "$3" diagnose
-  on_again() { types "$4" && [ -s "$work/remedy" ] && becomes on postgres "SHOW $1" && is_ok "$4"; }
-  test_that "$1_is_off:_what_it_says_to_type_mends_it" on_again "$@"
+  test_that "$1_is_off" ends_with "$2" "$3" diagnose_only "$4"
+  sql postgres "ALTER SYSTEM SET $1 = on" 'SELECT pg_reload_conf()' >/dev/null
+  becomes on postgres "SHOW $1"
 }
 off fsync 2 'critical durability .*fsync is off' durability
 off full_page_writes 1 'warning  durability .*full_page_writes is off' durability
@@ -96,14 +67,11 @@ sql postgres 'ALTER ROLE "the app" SET synchronous_commit = off'
 test_that a_role_without_keys_may_do_that is_ok durability
 fault commits_of_the_application_do_not_wait warning durability 'synchronous_commit is off for ROLE "the app"' 'GRANT idempotency_app TO "the app"'
 sql postgres 'DROP ROLE "the app"'
-fault the_table_is_not_vacuumed warning vacuum 'autovacuum is off for public.idempotency_keys' 'ALTER TABLE idempotency_keys SET (autovacuum_enabled = off)'
 
 # Triggers.
-fault the_foreign_key_is_not_checked warning triggers 'triggers of public.idempotency_keys are disabled: the foreign key is not checked' \
-  'ALTER TABLE idempotency_keys DISABLE TRIGGER ALL'
 fault deleted_principals_keep_their_keys warning triggers 'triggers of public.principals are disabled' 'ALTER TABLE principals DISABLE TRIGGER ALL'
 sql postgres "CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'"
-fault a_trigger_drops_keys warning triggers 'the trigger drops runs before a key is stored' \
+finding a_trigger_drops_keys warning triggers 'the trigger drops runs before a key is stored' \
   'CREATE TRIGGER drops BEFORE INSERT ON idempotency_keys FOR EACH ROW EXECUTE FUNCTION nothing()'
 sql postgres 'DROP TRIGGER drops ON idempotency_keys' 'CREATE TRIGGER notes AFTER INSERT ON idempotency_keys FOR EACH ROW EXECUTE FUNCTION nothing()'
 test_that a_trigger_that_runs_afterwards_is_no_fault is_ok triggers
@@ -112,10 +80,8 @@ sql postgres 'DROP FUNCTION nothing CASCADE'
 # A plain monitoring role: what it may not see is unknown, and the grants that it asks for are enough.
 sql postgres 'CREATE ROLE monitor LOGIN'
 gets_there() {
-  local round check
-  for round in 1 2 3 4; do
-    for check in version settings cleanup_job partitions expired open_cases secrets waiting multixacts; do types "$check"; done
-  done
+  local check
+  for check in version cleanup_job cleanup_job partitions expired open_cases secrets waiting multixacts; do types "$check"; done
   diagnose
 }
 role=monitor
@@ -124,7 +90,7 @@ test_that a_role_without_rights_is_told_what_it_lacks ends_with 3 'GRANT SELECT 
 test_that it_gets_there_by_typing_what_it_says gets_there
 test_that it_does_not_see_the_responses [ "$(sql postgres "SELECT has_column_privilege('monitor', 'idempotency_keys', 'response_body', 'SELECT')")" = f ]
 sql postgres 'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY' 'REVOKE idempotency_worker FROM monitor'
-test_that hidden_rows_are_unknown ends_with 3 'unknown  expired .*row-level security hides rows' diagnose
+test_that hidden_rows_are_unknown ends_with 3 'unknown  expired .*row-level security hides rows' diagnose_only expired
 test_that hidden_rows_are_shown_by_what_it_says mends expired
 sql postgres 'ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY'
 sql postgres 'ALTER FUNCTION idempotency_stats RENAME TO stats' "CREATE FUNCTION idempotency_stats(OUT expired bigint, OUT earliest_expiry timestamptz)

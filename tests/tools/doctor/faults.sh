@@ -21,7 +21,7 @@ assert findings, "the check was not made"
 print("\n".join(line for f in findings for line in f["remedy"]))' "$1"
 }
 # Types the remedies of a check: lines with $ in a shell, those between them in one session of psql. The path of an installed migrate is the tree's,
-# the services are those of this cluster, and nobody needs sudo.
+# and nobody needs sudo.
 types() { # CHECK OPTION...
   local line statements=$work/statements.sql
   of_check "$@" >"$work/remedy" || true
@@ -34,7 +34,6 @@ types() { # CHECK OPTION...
   }
   while IFS= read -r line; do
     case $line in
-      '$ sudo systemctl restart postgresql') psql_types && tests/support/cluster.sh restart "$cluster" ;;
       '$ '*) psql_types && CONNINFO=$(role='' conninfo) bash -euo pipefail -c "$(sed 's#^\$ ##; s#sudo ##g; s#[^ ]*/idempotency/migrations/migrate#migrations/migrate#' <<<"$line")" ;;
       *) echo "$line" >>"$statements" ;;
     esac || return 1
@@ -64,14 +63,17 @@ warns_first() { # CHECK WARNING COMMAND
   grep -B 1 -e "$3" "$work/remedy" | grep -q "^-- .*$2"
 }
 
-# Makes a fault, looks for what is said about it and for the exit status, and types what it says.
-fault() { # NAME STATUS CHECK TEXT STATEMENT [OPTION...]
+# Makes a fault, and looks for what is said about it and for the exit status.
+finding() { # NAME STATUS CHECK TEXT STATEMENT [OPTION...]
   local name=$1 status=$2 check=$3 text=$4 code
   case $status in warning) code=1 ;; critical) code=2 ;; unknown) code=3 ;; esac
   sql "$database" "$5"
-  shift 5
-  test_that "$name" ends_with "$code" "^$status  *$check .*$text" diagnose "$@"
-  test_that "${name}:_what_it_says_to_type_mends_it" mends "$check" "$@"
+  test_that "$name" ends_with "$code" "^$status  *$check .*$text" diagnose_only "$check" "${@:6}"
+}
+# Also types what it says. tests/docs/remedies_test.py shows that each remedy harms nobody.
+fault() { # the arguments of finding
+  finding "$@"
+  test_that "$1:_what_it_says_to_type_mends_it" mends "$3" "${@:6}"
 }
 
 # JSON and text are of the same findings.

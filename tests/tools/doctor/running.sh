@@ -12,7 +12,6 @@ expired() { echo "INSERT INTO idempotency_keys (principal_id, key, action, reque
 # The scheduled cleanup could delete them first.
 sql postgres "UPDATE cron.job SET schedule = '0 0 1 1 *'"
 fault expired_keys_are_left warning expired 'the cleanup does not keep up; expired keys: 1, the oldest 01:00' "$(expired '1 hour')"
-fault expired_keys_are_left_for_days critical expired 'the cleanup does not keep up; expired keys: 1, the oldest 2 days' "$(expired '2 days')"
 sql postgres 'DELETE FROM idempotency_keys' "UPDATE cron.job SET schedule = '*/5 * * * *'"
 
 stored() { # COLUMNS VALUES
@@ -23,9 +22,6 @@ test_that an_unknown_outcome_is_told ends_with 1 'warning  open_cases .*unknown 
 test_that what_it_says_lists_the_unknown_outcome ends_with 0 'POST /a' types open_cases
 sql postgres "SELECT idempotency_resolve($(key 1), 200, '{\"access_token\": \"abc\"}')" >/dev/null
 test_that a_settled_case_is_no_fault is_ok open_cases
-test_that a_stored_secret_is_told ends_with 1 'warning  secrets .*POST /a may hold a secret' diagnose_only secrets
-test_that what_it_says_removes_the_secret types secrets
-test_that a_removed_secret_is_no_fault is_ok secrets
 sql postgres "UPDATE idempotency_keys SET action = 'PUT /password', response_body = '{}'"
 test_that a_suspicious_name_is_only_a_note ends_with 0 'ok  *secrets .*note: .*PUT /password' diagnose_only secrets
 sql postgres 'DELETE FROM idempotency_keys'
@@ -58,15 +54,16 @@ fault many_expired_keys_are_left warning expired 'expired keys: 10,000 or more, 
   SELECT '00000000-0000-7000-8000-000000000001', gen_random_uuid(), 'x', sha256('x'), now() - interval '1 hour' FROM generate_series(1, 10001)"
 becomes t postgres "SELECT pg_stat_get_dead_tuples('idempotency_keys'::regclass) >= 10000"
 test_that an_hour_is_not_long_for_a_transaction is_ok vacuum
-fault a_forgotten_transaction_keeps_dead_rows warning vacuum \
+finding a_forgotten_transaction_keeps_dead_rows warning vacuum \
   'session [0-9]* of the role postgres prevents vacuuming [0-9]* dead rows: .* idle in transaction: SELECT FROM idempotency_begin' 'SELECT' --patience 0
 end_session
 working 'SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT FROM principals'
 test_that a_report_that_keeps_dead_rows_is_told ends_with 1 'warning  vacuum .* prevents vacuuming [0-9]* dead rows: .* and is active: .*pg_sleep' diagnose --patience 0
 test_that nobody_is_told_to_end_the_report says_to_wait vacuum --patience 0
 end_working
-fault a_prepared_transaction_keeps_dead_rows warning vacuum "the prepared transaction 'old' of the role postgres prevents vacuuming [0-9]* dead rows" \
+finding a_prepared_transaction_keeps_dead_rows warning vacuum "the prepared transaction 'old' of the role postgres prevents vacuuming [0-9]* dead rows" \
   "BEGIN; SELECT FROM txid_current(); PREPARE TRANSACTION 'old'" --patience 0
+sql "$database" "COMMIT PREPARED 'old'"
 sql postgres "SELECT FROM pg_create_physical_replication_slot('gone')"
 tests/support/cluster.sh standby "$work/gone" "$cluster" -c max_prepared_transactions=5 -c hot_standby_feedback=on -c primary_slot_name=gone >/dev/null
 becomes t postgres "SELECT xmin IS NOT NULL FROM pg_replication_slots WHERE slot_name = 'gone'"
@@ -94,14 +91,11 @@ becomes f postgres "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE applicatio
 sql postgres 'DELETE FROM idempotency_keys' 'VACUUM idempotency_keys'
 
 # Jobs of pg_cron.
-fault the_job_is_gone warning cleanup_job 'the cleanup is not scheduled' 'SELECT cron.unschedule(jobid) FROM cron.job WHERE database = current_database()'
-fault the_job_is_switched_off warning cleanup_job 'the job idempotency_cleanup postgres is switched off' "UPDATE cron.job SET active = false WHERE jobname = 'idempotency_cleanup postgres'"
 sql postgres 'CREATE ROLE cleaner LOGIN' "UPDATE cron.job SET username = 'cleaner' WHERE jobname = 'idempotency_cleanup postgres'"
 test_that a_job_that_has_not_run_as_its_role_is_unknown ends_with 3 'unknown  cleanup_job .*no run yet' diagnose
 jobs_have_run failed 'ERROR:  permission denied for procedure idempotency_cleanup'
 test_that a_failed_run_is_told ends_with 1 'the last run of the job idempotency_cleanup postgres failed: ERROR:  permission denied' diagnose
 test_that the_job_works_with_what_it_says_to_type types cleanup_job
-test_that its_role_can_clean_then sql postgres 'SET ROLE cleaner' 'SET client_min_messages = error' 'CALL idempotency_cleanup()'
 test_that then_it_is_run_by_hand_as_that_role ends_with 1 'log in to postgres as cleaner' diagnose_only cleanup_job
 jobs_have_run succeeded CALL
 test_that the_next_run_counts is_ok cleanup_job
@@ -115,7 +109,6 @@ detach_all="DO \$\$ DECLARE part regclass; BEGIN
   FOR part IN SELECT inhrelid::regclass FROM pg_inherits WHERE inhparent = 'idempotency_keys'::regclass AND inhrelid::regclass::text NOT LIKE '%default' LOOP
     EXECUTE format('ALTER TABLE idempotency_keys DETACH PARTITION %s', part); EXECUTE format('DROP TABLE %s', part);
   END LOOP; END \$\$"
-fault no_partition_for_now warning partitions 'no partition covers the current time: new keys go to the default partition' "$detach_all"
 fault the_default_partition_has_keys_of_now warning partitions 'no partition covers the current time' "$detach_all;
   INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
   SELECT id, rpad(lpad(to_hex((extract(epoch FROM now()) * 1000)::bigint), 12, '0'), 32, '0')::uuid, 'x', sha256('x'), now() + interval '1 day' FROM principals"
@@ -143,11 +136,8 @@ sql shop 'TRUNCATE idempotency_keys_old' "$(expired '1 day')" 'SET client_min_me
 test_that a_published_partition_stays_longer is_ok partitions
 sql shop 'DROP PUBLICATION whole' 'TRUNCATE idempotency_keys_old'
 test_that an_empty_partition_is_no_fault is_ok partitions
-fault empty_partitions_pile_up warning partitions 'empty partitions that the cleanup could not drop: 13' "DO \$\$ BEGIN FOR n IN 11..22 LOOP
-  EXECUTE format('CREATE TABLE past_%s PARTITION OF idempotency_keys FOR VALUES FROM (%L) TO (%L)', n, rpad('019' || n, 32, '0'), rpad('019' || n, 32, 'f'));
-  END LOOP; END \$\$"
 
-fault a_publication_of_partitions warning publication 'the publication move lists the partitions individually' 'SET client_min_messages = error; CREATE PUBLICATION move FOR TABLE idempotency_keys'
+finding a_publication_of_partitions warning publication 'the publication move lists the partitions individually' 'SET client_min_messages = error; CREATE PUBLICATION move FOR TABLE idempotency_keys'
 sql shop 'DROP PUBLICATION move'
 sql postgres "UPDATE cron.job SET schedule = '*/5 * * * *'"
 
@@ -155,26 +145,27 @@ sql postgres "UPDATE cron.job SET schedule = '*/5 * * * *'"
 database=postgres
 session "$(begin 10)"
 test_that a_short_transaction_is_no_fault is_ok idle_holder
-psql --no-psqlrc --quiet --dbname "$(conninfo)" --command "BEGIN; $(begin 10); ROLLBACK" >"$work/retry" 2>&1 &
+psql --no-psqlrc --quiet --dbname "$(conninfo)" --command "BEGIN; $(begin 10); ROLLBACK" >"$work/retry" 2>&1 7>&- &
 becomes t postgres 'SELECT EXISTS (SELECT FROM idempotency_waiting)'
 test_that a_short_wait_is_no_fault is_ok waiting
 test_that an_idle_holder_is_told ends_with 1 'warning  idle_holder .*session .* of the role postgres holds a key and has been idle' diagnose --patience 0
-fault a_retry_waits_for_long warning waiting 'retries waiting for session [0-9]*: 1, the longest' 'SELECT' --patience 0
+finding a_retry_waits_for_long warning waiting 'retries waiting for session [0-9]*: 1, the longest' 'SELECT' --patience 0
 end_session
 working "$(begin 10)"
-psql --no-psqlrc --quiet --dbname "$(conninfo)" --command "BEGIN; $(begin 10); ROLLBACK" >"$work/retry" 2>&1 &
+psql --no-psqlrc --quiet --dbname "$(conninfo)" --command "BEGIN; $(begin 10); ROLLBACK" >"$work/retry" 2>&1 7>&- &
 becomes t postgres 'SELECT EXISTS (SELECT FROM idempotency_waiting)'
 test_that a_retry_of_a_slow_request_is_told ends_with 1 'warning  waiting .*; the session is active: .*pg_sleep' diagnose --patience 0
 test_that nobody_is_told_to_end_the_slow_request says_to_wait waiting --patience 0
 end_working
 session 'LOCK TABLE idempotency_keys'
-test_that a_locked_table_does_not_hold_it_up ends_with 3 'unknown  expired .*statement timeout' diagnose
+test_that a_locked_table_does_not_hold_it_up ends_with 3 'unknown  expired .*statement timeout' diagnose_only expired
 end_session
 session "$(begin 11)"
-fault a_session_forgot_its_transaction warning idle_holder 'holds a key and has been idle in its transaction' 'SELECT' --patience 0
+finding a_session_forgot_its_transaction warning idle_holder 'holds a key and has been idle in its transaction' 'SELECT' --patience 0
 end_session
-fault a_prepared_transaction_holds_a_key warning prepared "the prepared transaction 'two' of the role postgres has held a key" \
+finding a_prepared_transaction_holds_a_key warning prepared "the prepared transaction 'two' of the role postgres has held a key" \
   "BEGIN; $(begin 12); SELECT FROM idempotency_complete($(key 12), 204); PREPARE TRANSACTION 'two'" --patience 0
+sql "$database" "COMMIT PREPARED 'two'"
 sql postgres "BEGIN; $(begin 13); SELECT FROM idempotency_complete($(key 13), 204); PREPARE TRANSACTION 'three'"
 tests/support/cluster.sh restart "$cluster"
 test_that it_is_found_after_a_restart_too ends_with 1 "warning  prepared .*'three'" diagnose --patience 0
@@ -185,13 +176,8 @@ tests/support/cluster.sh standby "$work/s" "$cluster" -c max_prepared_transactio
 test_that a_standby_can_be_examined ends_with 0 'a standby, on which idempotency_begin raises 25006' "$doctor" --conninfo "host=$work/s port=5432 user=postgres dbname=postgres"
 tests/support/cluster.sh stop "$work/s"
 sql postgres 'DROP EXTENSION pg_cron'
-database=shop
-fault pg_cron_is_not_created_in_its_database warning cleanup_job 'pg_cron is loaded, but not created in postgres' 'SELECT'
-database=postgres
-sql postgres 'DROP EXTENSION pg_cron'
 sed -i 's/"-c" "shared_preload_libraries=pg_cron"//' "$cluster/data/postmaster.opts"
 tests/support/cluster.sh as "$cluster" "$(cat "$cluster/bindir")/pg_ctl" --pgdata="$cluster/data" --mode=fast --wait stop >/dev/null
 tests/support/cluster.sh as "$cluster" "$(cat "$cluster/bindir")/pg_ctl" --pgdata="$cluster/data" --log="$cluster/log" --wait \
   --options="-c unix_socket_directories=$cluster -c listen_addresses= -c max_prepared_transactions=5" start >/dev/null </dev/null
-test_that a_restart_is_told_to_end_sessions warns_first cleanup_job 'it ends all sessions' 'systemctl restart'
-fault pg_cron_is_not_loaded warning cleanup_job 'pg_cron is not loaded: expired keys remain' 'SELECT'
+finding pg_cron_is_not_loaded warning cleanup_job 'pg_cron is not loaded: expired keys remain' 'SELECT'

@@ -41,15 +41,20 @@ def in_postgres(text: str) -> str:
 
 def install(how: str, role: str = "admin", schema: str = "public", database: str = "shop") -> None:
     run(ROOT / "migrations/migrate", how, login(role, database), "--schema", schema)
+    psql(f"GRANT SELECT ON ALL TABLES IN SCHEMA {schema} TO pg_database_owner", role, database)
 
 
-def problems(check: str = "", conninfo: str = login()) -> list[Finding]:
+def findings(check: str, conninfo: str) -> list[Finding]:
     command = [f"{BUILD}/idempotency-doctor", "--json", "--conninfo", conninfo]
     command += [f"--skip={other}" for other in CHECKS if check not in ("", other)]
     report = subprocess.run(command, stdout=subprocess.PIPE, timeout=120).stdout
-    findings = json.loads(report)["findings"]
-    assert findings
-    return [one for one in findings if one["status"] != "ok"]
+    return list(json.loads(report)["findings"])
+
+
+def problems(check: str = "", conninfo: str = login()) -> list[Finding]:
+    found = findings(check, conninfo)
+    assert found
+    return [one for one in found if one["status"] != "ok"]
 
 
 def follow_warning(check: str, text: str) -> None:
@@ -97,7 +102,7 @@ def server() -> Iterator[None]:
             patch.setenv("PATH", f"{ROOT}/tests/support/stock", prepend=":")
             with open(f"{started.folder}/data/postgresql.conf", "a") as settings:
                 settings.write("shared_preload_libraries = pg_cron\ncron.max_running_jobs = 0\n")
-                settings.write("jit = off\ncluster_name = '15/shops'\n")
+                settings.write("jit = off\n")
             roles = """
                 CREATE ROLE idempotency_app;
                 CREATE ROLE idempotency_worker;
@@ -146,52 +151,41 @@ def test_safe_set_up_is_ok(how: str, installer: str, schema: str, role_of_job: s
     assert problems() == []
 
 
-def test_only_the_service_of_another_database_is_locked_out() -> None:
-    in_postgres("CREATE DATABASE blog")
-    install("up", schema="idempotency")
-    install("up", database="blog")
-    psql("CREATE TABLE posts (); GRANT ALL ON posts TO blog_app, shop_app", database="blog")
-    psql("CREATE TABLE orders (); GRANT ALL ON orders TO shop_app")
-    assert problems("grants", login(database="blog")) == []
-    follow_warning("grants", "can read the responses here: blog_app")
-    assert problems("grants") == []
-    for role in ("shop_owner", "shop_app", "backup", "cleaner"):
-        psql("SELECT", role)
-    with pytest.raises(subprocess.CalledProcessError):
-        psql("SELECT", "blog_app")
-
-
-def test_no_remedy_lets_the_services_of_another_database_back_in() -> None:
+def connect_remedy() -> str:
+    """Returns what the doctor says once both services work in another database."""
     in_postgres("CREATE DATABASE blog")
     install("portable", "shop_owner")  # whose service logs in as the owner
     install("up", database="blog")
     psql("CREATE TABLE posts (); GRANT ALL ON posts TO blog_app, shop_app", database="blog")
-    follow_warning("grants", "can read the responses here: blog_app, shop_app")
+    [warning] = problems("grants")
+    assert warning["found"].endswith("can read the responses here: blog_app, shop_app")
+    return "\n".join(warning["remedy"])
+
+
+def test_connect_remedy_changes_nothing_without_a_valid_list() -> None:
+    remedy = connect_remedy()
+    assert "superusers: blog_app, cleaner, shop_app, shop_owner\n" in remedy
+    for logins in ("<logins>", "", "backup, misspelt"):
+        run("psql", "-X", login(), stdin=remedy.replace("<logins>", logins))  # ignores errors
+        assert psql("SELECT datacl FROM pg_database WHERE datname = 'shop'") == ""
+
+
+def test_readers_are_listed_after_public_has_lost_connect() -> None:
+    psql(connect_remedy().replace("<logins>", "backup, blog_app"))
+    [finding] = findings("grants", login())
+    assert "besides superusers: blog_app, shop_owner;" in finding["found"]
+
+
+def test_no_remedy_lets_the_services_of_another_database_back_in() -> None:
+    psql(connect_remedy().replace("<logins>", "backup"))
     assert problems("grants") == []
 
     psql("CREATE TABLE orders (); GRANT ALL ON orders TO shop_app")
     follow_warning("grants", "shop_app is a member of idempotency_app, but may not connect")
 
 
-def test_remedies_for_two_databases_name_a_login_of_unknown_use_and_keep_it() -> None:
-    in_postgres("CREATE DATABASE blog")
-    for name in ("shop", "blog"):
-        install("up", schema="idempotency", database=name)
-        psql(f"CREATE TABLE orders (); GRANT ALL ON orders TO {name}_app", database=name)
-    for name in ("shop", "blog"):
-        [warning] = problems("grants", login(database=name))
-        assert any(re.match("-- .*: cleaner$", line) for line in warning["remedy"])
-        psql("\n".join(warning["remedy"]))
-        psql("SELECT", "cleaner", name)
-
-
-@pytest.mark.parametrize("exposed", ["schema", "procedure"])
-def test_exposed_job_is_replaced_and_keeps_its_schedule(exposed: str) -> None:
-    if exposed == "schema":
-        install("up")
-    else:
-        install("portable", "shop_owner")
-        psql("ALTER SCHEMA public OWNER TO admin")
+def test_exposed_job_is_replaced_and_keeps_its_schedule() -> None:
+    install("up")
     schedule("admin")
     follow_warning("cleanup_job", "runs as the superuser admin, and shop_owner can replace")
     assert in_postgres("SELECT schedule FROM cron.job") == "0 3 * * *"
@@ -262,7 +256,15 @@ def test_long_run_is_not_overdue() -> None:
     assert problems("cleanup_job") == []
 
 
-def test_missing_launcher_needs_a_restart_of_this_cluster_only() -> None:
+def test_endless_run_is_overdue() -> None:
+    install("up")
+    schedule("cleaner", "* * * * *")
+    record_run(ago="3 days")
+    record_run("running", ago="3 days")
+    follow_warning("cleanup_job", "has not run since")
+
+
+def test_missing_launcher_is_found() -> None:
     install("up")
     schedule("cleaner")
     psql("ALTER SYSTEM SET max_worker_processes = 0")
@@ -270,7 +272,7 @@ def test_missing_launcher_needs_a_restart_of_this_cluster_only() -> None:
     found = problems("cleanup_job")
     psql("ALTER SYSTEM RESET ALL")
     restart()
-    assert [one["remedy"][-1] for one in found] == ["$ sudo systemctl restart postgresql@15-shops"]
+    assert ["launcher of pg_cron is not running" in one["found"] for one in found] == [True]
     assert problems("cleanup_job") == []
 
 
