@@ -38,10 +38,16 @@ function marker_in(line,    name) {
 
   # A second Up, or a comment that ends in "goose down", is suspect only if the file has no Down.
   is_second_up = marker[NR] == "Up" && count["Up"] > 1
-  if (is_second_up || tolower($0) ~ /--[^a-z0-9]*goose[^a-z0-9]*down[^a-z0-9]*$/) meant_as_down = NR
+  ends_in_down = tolower($0) ~ /--([^a-z0-9]*|.*\+)goose[^a-z0-9]*down[^a-z0-9]*$/
+  if (is_second_up || count["Up"] && ends_in_down) meant_as_down = NR
 }
 
 END {
   if (meant_as_down && !count["Down"]) marker[meant_as_down] = "?"
-  for (i = 1; i <= NR; i++) print (marker[i] == "" ? text[i] : "-- +goose " marker[i])
+  for (i = 1; i <= NR; i++) {
+    # goose refuses a repeated section. In an unusual spelling, the line may be meant as a comment.
+    is_repeated = marker[i] ~ /^(Up|Down)$/ && count[marker[i]] > 1
+    if (is_repeated && text[i] !~ /^-- \+goose (Up|Down)[ \t]*$/) marker[i] = "?"
+    print (marker[i] == "" ? text[i] : "-- +goose " marker[i])
+  }
 }

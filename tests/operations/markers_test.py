@@ -102,6 +102,8 @@ def test_down_finds_its_section_in_another_spelling(application: Application) ->
         "-- +goose down (drops it)",
         "-- +goose Up",
         "-- goose Down",
+        "-- rollback: +goose Down",
+        "-- -- +goose Down\n-- +goose Down",
         "/* +goose Down */",
         "SELECT 1; -- +goose Down",
         "-- +goose ENVSUB ON\nSELECT '${PASSWORD}';",
@@ -112,6 +114,12 @@ def test_doubtful_marker_stops_the_file(application: Application, line: str) -> 
     result = application.migrate("up")
     assert (result.returncode, application.ran()) == (1, [])
     assert "line 3 looks like a goose marker" in result.stderr
+
+
+@pytest.mark.parametrize("line", ["-- +goose up", "-- +goose Up made this table"])
+def test_remark_in_down_does_not_begin_another_up(application: Application, line: str) -> None:
+    application.write("-- +goose Up", UP, "-- +goose Down", line, DOWN)
+    assert (application.migrate("up").returncode, application.ran()) == (1, [])
 
 
 def test_comments_and_remarks_keep_working(application: Application) -> None:
