@@ -175,6 +175,10 @@ def test_readers_are_listed_after_public_has_lost_connect() -> None:
     [finding] = findings("grants", login())
     assert "besides superusers: blog_app, shop_owner;" in finding["found"]
 
+    psql("GRANT EXECUTE ON PROCEDURE idempotency_cleanup TO PUBLIC")
+    [warning] = problems("grants")
+    assert warning["remedy"][0].endswith("besides superusers: blog_app, shop_owner")
+
 
 def test_no_remedy_lets_the_services_of_another_database_back_in() -> None:
     psql(connect_remedy().replace("<logins>", "backup"))
