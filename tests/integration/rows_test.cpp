@@ -169,6 +169,7 @@ void expect_arithmetic_over_two_elements(const std::ranges::range auto& range) {
     EXPECT_EQ(position--, 1 + range.begin());
     EXPECT_EQ(position - range.end(), -2);
     EXPECT_LT(position, range.end());
+    EXPECT_EQ(std::prev(range.end(), 2), position);
 }
 
 TEST_F(ResultRows, IteratorsMoveInBothDirections) {

@@ -33,8 +33,8 @@ test_that 'the former suite statements is still a name' ends_with 0 '^regress$' 
 test_that 'the list describes each suite, and no other' \
   diff <(tests/run.sh --list all citus oatpp | cut -d . -f 1 | sort -u) <(tests/run.sh --list | sed -nE 's/^([a-z].*) \([0-9]+ .*/\1/p' | tr -s ', ' '\n' | cut -d . -f 1 | sort -u)
 test_that 'the check of a release runs all that CI runs' finds_nothing comm -23 <(tests/run.sh --list test ci-rest | sort) <(tests/run.sh --list candidate | sort)
-test_that 'CI installs every package of make check' \
-  diff <(tests/run.sh --packages @everything) <(tests/run.sh --packages ci-rest)
+test_that 'CI installs every package of make check, and the toolchain for macOS' \
+  diff <(tests/run.sh --packages @everything @macos) <(tests/run.sh --packages ci-rest)
 test_nothing 'an SQL suite needs no package beyond those of the build' "$(tests/run.sh --packages regress)"
 test_nothing 'each set of packages is defined' \
   "$(grep -oE '@[a-z]+' tests/suites.txt | grep -vxF "$(grep -o '^@[a-z]*' tests/suites.txt)")"

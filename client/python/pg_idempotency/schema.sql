@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.10';
-SET LOCAL idempotency_migrate.portable_hash = 'b57b44f8ecbc46a8d5099090923b7d2961b3e1bd3e46e241b46c19ee6afd7424';
+SET LOCAL idempotency_migrate.portable_hash = '0013b71b110683a688f76874e94890eeda662abe62e05523d6bd0c764cfc55cc';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -86,6 +86,7 @@ DECLARE
     'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', principals);
   database_owner regrole := (SELECT datdba FROM pg_database WHERE datname = current_database());
   create_keys text;
+  open_databases text;
   missing text;
 BEGIN
   -- Migration 00001 marks the table principals as ours with a COMMENT ON TABLE. We add the
@@ -115,8 +116,8 @@ BEGIN
         MESSAGE = 'table idempotency_keys has an unexpected definition',
         DETAIL = format('%s lacks these columns: %s.', keys, missing),
         HINT = 'If the table belongs to your application, install pg_idempotency in a schema of '
-          'its own: run migrations/migrate up --schema idempotency. If you have created the '
-          'extension, drop it first.';
+          'its own, which you choose with --schema. If you have created the extension, drop it '
+          'first.';
     END IF;
     RETURN;
   END IF;
@@ -170,6 +171,20 @@ BEGIN
     NULL; -- this server is built without lz4
   END;
 
+  -- Our roles belong to the whole server. Only the operator knows which logins a database needs.
+  SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname)
+    FILTER (WHERE has_database_privilege('public', oid, 'CONNECT')) INTO open_databases
+  FROM pg_database
+  WHERE datname = current_database()
+  OR oid IN (SELECT dbid FROM pg_shdepend WHERE refobjid = to_regrole('idempotency_app'))
+  HAVING count(*) > 1
+  AND EXISTS (SELECT FROM pg_auth_members WHERE roleid = to_regrole('idempotency_app'));
+  IF open_databases IS NOT NULL THEN
+    RAISE WARNING 'services of other databases can read the responses in: %', open_databases USING
+      DETAIL = 'Several databases have pg_idempotency, and every login may connect to these.',
+      HINT = 'Restrict CONNECT there: see docs/setup.md#install.';
+  END IF;
+
   IF NOT has_table_privilege(database_owner, keys, 'SELECT') THEN
     RAISE NOTICE 'the owner of the database cannot read the table %', keys USING
       DETAIL = format('pg_dump now fails for the role %s.', database_owner),
@@ -201,8 +216,8 @@ BEGIN
       WHEN insufficient_privilege THEN
         RAISE WARNING 'the role % does not exist, and you may not create it', role
           USING DETAIL = 'Only the owner of the table can use the functions.',
-          HINT = format('If another role needs them, let an administrator run CREATE ROLE %I '
-            'NOLOGIN; and then install again.', role);
+          HINT = 'If another role needs them, let an administrator create our roles, and then '
+            'install again. See docs/setup.md#without-the-extension.';
     END;
   END LOOP;
 END
@@ -386,6 +401,7 @@ BEGIN
     RAISE WARNING 'default privileges give % access to %', stranger.name, stranger.tables
       USING DETAIL = 'These tables hold the stored responses, and decide whether a retry runs.',
       HINT = format('If it is the role of your service, grant it idempotency_app. '
+        'If it makes backups, first see docs/production.md#backups. '
         'Otherwise run: REVOKE ALL ON %s FROM %s;', stranger.tables, stranger.name);
   END LOOP;
 
@@ -485,6 +501,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_install_warnings
 TO PUBLIC;
 SELECT @extschema@.idempotency_install_tables('@extschema@'::regnamespace);
+SET LOCAL client_min_messages = warning;
 -- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
 -- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
 -- This file has the keys and the settings. The folder portable and the files that both installations share have the rest.
@@ -4360,8 +4377,8 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'row-level security hides keys from the owner of their table',
       DETAIL = 'The policies of idempotency_keys are forced on its owner, who reads it for you.',
-      HINT = format('Run: CREATE POLICY reports ON %s FOR SELECT TO %I USING (true);',
-        keys, CURRENT_USER);
+      HINT = format('If that role may read the keys of all users, run: '
+        'CREATE POLICY reports ON %s FOR SELECT TO %I USING (true);', keys, CURRENT_USER);
   END IF;
   RETURN keys;
 END
@@ -4764,16 +4781,6 @@ DECLARE
         '1.5')
       FROM '^[0-9.]+'),
     '.')::integer[] >= '{1,5}';
-  -- The hint of an error below shows how to call cron.schedule_in_database. Only a superuser may
-  -- pass its argument username. Users of the extension have access to a superuser, but users of the
-  -- SQL-only installation often do not. So the hint has that argument only with the extension.
-  for_role text := (
-    SELECT format(', username => %L', CURRENT_USER)
-    FROM pg_extension
-    WHERE extname = 'pg_idempotency');
-  -- Whoever controls our schema decides what the job runs, so no hint schedules it for a superuser.
-  is_superuser boolean := (SELECT rolsuper FROM pg_roles WHERE rolname = CURRENT_USER);
-  cleaner name := left(current_database(), 55) || '_cleaner';
   seconds integer;
   schedule text;
   job bigint;
@@ -4803,25 +4810,12 @@ BEGIN
         '.pgpass of the server''s system user: see docs/setup.md#delete-expired-keys. '
         'After you have scheduled a job, confirm its first run in cron.job_run_details.',
       HINT = CASE
-        WHEN cron_is_loaded AND is_superuser THEN format(
-          'Run this in the database %I: CREATE EXTENSION IF NOT EXISTS pg_cron; %s'
-            'GRANT idempotency_worker TO %3$I; GRANT CONNECT ON DATABASE %4$I TO %3$I; '
-            'SELECT cron.schedule_in_database(%5$L, %6$L, %7$L, %4$L, username => %3$L);',
-          cron_database,
-          CASE WHEN to_regrole(quote_ident(cleaner)) IS NULL
-            THEN format('CREATE ROLE %I LOGIN; ', cleaner)
-          END,
-          cleaner, current_database(), 'idempotency_cleanup ' || current_database(), schedule,
-          command)
-        WHEN cron_database = current_database() THEN 'CREATE EXTENSION pg_cron;'
+        -- Whoever controls our schema decides what the job runs, so it must not be a superuser's.
         WHEN cron_is_loaded THEN format(
-          '%s: SELECT cron.schedule_in_database(%L, %L, %L, %L%s);',
-          coalesce(
-            'Run this in the database ' || quote_ident(cron_database),
-            'As an administrator, create the extension pg_cron in the database that '
-              'cron.database_name names, usually postgres. Run this there'),
-          'idempotency_cleanup ' || current_database(), schedule, command, current_database(),
-          for_role)
+          'Choose a member of idempotency_worker that is not a superuser, and schedule its job in '
+            'the database %s. The schedule is %L, and the command is %L.',
+          coalesce(quote_ident(cron_database), 'that cron.database_name names, usually postgres'),
+          schedule, command)
         ELSE format(
           'Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, '
             'and restart the server. Then call this function again.',
@@ -4831,7 +4825,8 @@ BEGIN
   IF NOT has_schema_privilege('cron', 'USAGE') THEN
     RAISE 'permission denied for schema cron' USING
       ERRCODE = 'insufficient_privilege',
-      HINT = format('Run this as a superuser: GRANT USAGE ON SCHEMA cron TO %I;', CURRENT_USER);
+      HINT = format('If %I may schedule jobs, let a superuser grant it USAGE on that schema.',
+        CURRENT_USER);
   END IF;
   IF NOT (SELECT rolcanlogin FROM pg_roles WHERE rolname = CURRENT_USER) THEN
     RAISE 'role "%" cannot log in', CURRENT_USER USING
@@ -4939,8 +4934,8 @@ EXCEPTION WHEN unique_violation THEN
 WHEN insufficient_privilege OR integrity_constraint_violation THEN
   RAISE WARNING 'could not add the principal of a request' USING
     DETAIL = SQLERRM || '.',
-    HINT = format('Insert it before the request, or run: GRANT INSERT ON %s TO %I;',
-      principals, CURRENT_USER);
+    HINT = format('Insert it before the request, or decide whether %I may insert into %s.',
+      CURRENT_USER, principals);
   RETURN false;
 END
 $$;
@@ -7562,7 +7557,7 @@ BEGIN
           THEN 'Citus needs the extension. Install its files on every node, and run this as a '
             'superuser.'
           ELSE 'If this server does not offer the extension, or you may not install it, '
-            'run: migrate portable CONNINFO'
+            'run: migrate portable CONNINFO --schema ' || home
         END;
     END;
     RETURN;
@@ -7623,11 +7618,11 @@ BEGIN
     ORDER BY attnum)
   THEN
     RAISE duplicate_table USING MESSAGE = format('%s is not a table of pg_idempotency', settings),
-      HINT = 'Install in a schema of its own: migrations/migrate portable --schema idempotency';
+      HINT = 'Install in a schema of its own, which you choose with --schema.';
   END IF;
 
   BEGIN
-    SET LOCAL client_min_messages = warning;
+    -- This SQL turns notices off once it has created the tables.
     EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
     PERFORM set_config('client_min_messages', messages, true);
     EXECUTE format(
@@ -7646,7 +7641,7 @@ BEGIN
     RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
       DETAIL = coalesce(nullif(detail, ''), format('The schema is %s.', home)),
       HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
-        'has no such name: migrations/migrate portable --schema idempotency');
+        'has no such name. Choose it with --schema.');
   END;
   -- The functions have the schema's name in their text, so we record that name too. A renamed
   -- schema then causes an update.
@@ -7677,11 +7672,11 @@ BEGIN
   EXCEPTION WHEN insufficient_privilege THEN
     RAISE WARNING 'the functions do not belong to the owner of the table idempotency_keys'
       USING DETAIL = SQLERRM || '.',
-      HINT = format('The cleanup needs that. Let an administrator run: %s Then run '
-        'migrations/migrate up again as %I.',
+      HINT = format('The cleanup needs that. An administrator has to decide whether to %s. '
+        'Then run migrations/migrate up again as %I.',
         CASE WHEN (SELECT rolsuper FROM pg_roles WHERE oid = owner)
-          THEN format('ALTER TABLE %s.idempotency_keys OWNER TO %I;', home, CURRENT_USER)
-          ELSE format('GRANT %1$s TO %2$I; GRANT CREATE ON SCHEMA %3$s TO %1$s;',
+          THEN format('give the table %s.idempotency_keys to %I', home, CURRENT_USER)
+          ELSE format('make %2$I a member of %1$s, and let %1$s create objects in the schema %3$s',
             owner, CURRENT_USER, home)
         END,
         CURRENT_USER);
