@@ -27,7 +27,7 @@ server_headers_only_in_pg() { includes "$1" extension client | grep -E ": ($serv
 public_headers_are_self_contained() { includes "$1" client/include | grep -E '\.(hpp|h)$' | grep -vE ': (idempotency/|stddef\.h$|[a-z_]+$)' || true; }
 # Values travel as parameters. These files join SQL from text, but only with numbers, constants and quoted names.
 joins_sql='client/adapters/detail/libpqxx/(checks|savepoint|session)\.hpp|client/examples/orders/demo_behaviour\.cpp'
-joins_sql+='|client/src/(deferred_checks|store|libpq/local_state|libpq/message|libpq/pool)\.cpp|extension/cleanup\.cpp'
+joins_sql+='|client/src/(deferred_checks|store|libpq/local_state|libpq/logins|libpq/message)\.cpp|extension/cleanup\.cpp'
 sql_word='(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|TRUNCATE|LOCK|CALL|DO|SET|FROM|WHERE|VALUES|RAISE)'
 sql_is_not_joined_from_values() {
   (cd "$1" && find client extension -name '*.cpp' -o -name '*.hpp' | sort |

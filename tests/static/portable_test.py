@@ -33,7 +33,7 @@ SHARED_OPTIONS = {
     "env": "i",
     "find": None,  # its words are not options
     "getconf": "",
-    "grep": "AaEeFimoqsvxc",
+    "grep": "AaEeFimnoqsvxc",
     "head": "n",
     "id": "gnu",
     "ln": "fns",

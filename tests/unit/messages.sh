@@ -43,6 +43,6 @@ CPP
 warns_where_a_context_dangles() {
   ends_with 0 'would dangle' env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
     -Iclient -isystem client/include -I"$build/include" "$work/contexts.cpp" &&
-    diff <(grep -n dangles "$work/contexts.cpp" | cut -d: -f1) <(grep 'warning: ' "$work/said" | cut -d: -f2)
+    diff <(grep -n dangles "$work/contexts.cpp" | cut -d : -f1) <(grep 'warning: ' "$work/said" | cut -d : -f2)
 }
 test_that 'a Context from temporaries' warns_where_a_context_dangles
