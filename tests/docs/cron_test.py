@@ -167,7 +167,8 @@ def other_job_survives_the_removal_and_a_restart(shop: Shop) -> None:
 
     shop.psql(SUPERUSER, example("packages-unschedule"), "postgres")
     shop.psql("shop_owner", example("packages-drop-schema"))
-    shop.psql(SUPERUSER, "DROP OWNED BY shop_cleaner; DROP ROLE shop_cleaner")
+    shop.psql(SUPERUSER, example("production-drop-owned"))
+    shop.psql(SUPERUSER, "DROP ROLE shop_cleaner")
     shop.shell(SUPERUSER, "sudo service postgresql restart")
     shop.psql("shop_owner", "TRUNCATE orders")
     wait_for(shop, "SELECT count(*) > 0 FROM orders", "t", "shop")

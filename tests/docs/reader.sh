@@ -78,6 +78,8 @@ type_command() { # COMMAND
     'docker '*) ;;     # tests/packaging/first_hour.sh runs the commands of the Dockerfile
     'micromamba '*) ;; # tests/packaging/without_root_test.py types this one
     'sudo apt-get update') ;;
+    # These need a Mac, so only the workflow's job macos types them.
+    'brew '* | *'(brew --prefix '*) ;;
     'kill $!') stop_service "$service" && service='' ;; # here, $! can be psql
     'sleep '*) wait_for_cron ;;
     *' &') eval "$command" >/dev/null && service=$! && wait_for_service ;;

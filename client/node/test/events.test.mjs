@@ -126,6 +126,13 @@ test('a handler in steps without a key is refused with the code of that problem'
   }
 });
 
+/** The installation can warn about the other databases on this server, so we drop what it logs. */
+async function installQuietly(owner) {
+  const logged = lines.length;
+  await install(owner);
+  lines.splice(logged);
+}
+
 /** An empty database, and a service in it whose role has a name that needs quotes. */
 async function newService(atomic) {
   const database = `grants_${randomUUID().slice(0, 8)}`;
@@ -144,7 +151,7 @@ for (const atomic of [true, false]) {
     assert.deepEqual([await post(request, '/'), failedStatuses()], ['500', [500]]);
     assert.match(events.pop().detail, /npx pg-idempotency install/);
 
-    await install(owner);
+    await installQuietly(owner);
     await owner.query('REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC');
     assert.deepEqual([await post(request, '/'), failedStatuses()], ['500', [500]]);
     assert.deepEqual(lines, [
@@ -159,7 +166,7 @@ for (const atomic of [true, false]) {
 
   test(`atomic: ${atomic}: a missing grant for the close is named too`, async () => {
     const { owner, role, request } = await newService(atomic);
-    await install(owner);
+    await installQuietly(owner);
     await owner.query(`GRANT idempotency_app TO ${role}`);
     await owner.query(
       'REVOKE EXECUTE ON FUNCTION idempotency.idempotency_close FROM PUBLIC, idempotency_app',
