@@ -23,7 +23,7 @@ PARTS = ["log", "opening", "guests", "requests", "closing", "transaction", "erro
 PARTS += ["steps", "savepoints", "own_commits", "mark", "bookkeeping", "listed", "messages"]
 PARTS += ["prepared_session", "deleted_user", "key_format", "idle_timeout", "time_limits"]
 PARTS += ["thrown", "old_attempt", "slow_attempt", "lost_mark", "events", "lost_key", "native"]
-PARTS += ["failover", "slow_server"]
+PARTS += ["body_limits", "failover", "slow_server"]
 # The rules with one of these features have a run of their own, which this option selects.
 OWN_RUNS = {"failover": "--failover", "slow_server": "--slow-server"}
 

@@ -130,6 +130,7 @@ FAULTS = [
     Fault("guests_do_not_share_keys", "request.guest.encode()", 'b"guest"'),
     Fault("guest_does_not_share_keys_with_a_user", '"guest": True', '"guest": False'),
     # The fingerprint
+    Fault("body_beyond_a_limit_is_refused", "if count > limit:", "if count > limit + 1:"),
     Fault("other_body_gets_422", "request.body, request.content_type", 'b"", request.content_type'),
     Fault("other_query_gets_422", "request.target", 'request.target.partition("?")[0]'),
     Fault("boundary_of_an_upload_does_not_count", "request.content_type, route", '"", route'),

@@ -36,7 +36,7 @@ conforms() { # extension|portable [TEST...]: leaves the service running
 }
 check() { "$here/check.py" "$url" dbname=portable "$@"; }
 check_with_list() { # TEXT ARGUMENT...: runs a copy of the program, whose not_offered.ini has this text
-  cp -r --parents "$here" tests/vectors/decisions.json "$work"
+  cp -r --parents "$here" tests/vectors/{body_limits,decisions}.json "$work"
   printf '[mine]\n%b\n' "$1" >"$work/$here/not_offered.ini"
   "$work/$here/check.py" "$url" dbname=portable --service mine "${@:2}"
 }

@@ -17,6 +17,7 @@ UNKNOWN_OUTCOME = (
     "bookkeeping_tables. Otherwise add 500 to temporary_statuses, or make the route atomic."
 )
 DROPPED_COOKIE = 'set a cookie, and a replay lacks the cookie "%s". See replay_cookies.'
+LARGE_BODY = "refused a body with more than %s. See max_body_values."
 TEMPORARY = re.compile(r"40001|40P01|55P03|25006|IK001|(08|53|57)...")
 
 _said: set[tuple[str, str]] = set()

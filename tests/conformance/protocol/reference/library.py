@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import advice
+from body_limits import exceeded_limit
 from decisions import is_unavailable
 from events import report, report_refusal
 from messages import Request, Response, Route
@@ -93,6 +94,10 @@ class Library:
             has_key = members["key"] is not None or any(members["form_keys"])
             if members["user"] is None or not (has_key or route.is_key_required):
                 return self._without_key(handler)
+            if limit := exceeded_limit(request, route.max_body_values):
+                advice.advise(route.action, advice.LARGE_BODY, limit)
+                detail = f"A request with an Idempotency-Key can have at most {limit}."
+                return report_refusal(problem(413, "content_too_large", detail=detail))
             if not route.is_atomic:
                 return OwnCommits(self.store, members, route).respond(handler)
             return self._in_turn(members, route, handler)

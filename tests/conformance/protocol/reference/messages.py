@@ -19,6 +19,7 @@ class Route:
     has_effect: bool = False
     create_principal: bool = True
     key_format: str | None = None
+    max_body_values: int = 3_000_000
     ttl: str | None = None
     location: str | None = None
     ignore: tuple[str, ...] = ()
@@ -49,13 +50,13 @@ class Response:
     resource_id: str | None = None
 
 
-def problem(status: int, code: str) -> Response:
+def problem(status: int, code: str, **members: str) -> Response:
     headers: Headers = {"Content-Type": "application/problem+json"}
     if status in (409, 503):
         headers["Retry-After"] = "1"
     title = HTTPStatus(status).phrase
     document = {"type": "about:blank", "title": title, "status": status, "code": code}
-    return Response(status, headers, json.dumps(document).encode())
+    return Response(status, headers, json.dumps(document | members).encode())
 
 
 def response_of(reply: Reply) -> Response:

@@ -2,6 +2,7 @@
 """The service of ../README.md on the reference library. It needs tests/vectors in PYTHONPATH."""
 import argparse
 import contextlib
+import functools
 import json
 import os
 import threading
@@ -22,6 +23,7 @@ LISTS: dict[str, Any] = {
     "temporary_statuses": (410, 423, 503),
     "replay_cookies": ("basket", "theme"),
 }
+any_route = functools.partial(Route, key_format="text", max_body_values=3000)
 ROUTES = {
     "/plain": Route("conformance.plain"),
     "/required": Route("conformance.required", is_key_required=True),
@@ -37,11 +39,9 @@ ROUTES = {
     "/own": Route("conformance.own", is_atomic=False, **LISTS),
     "/own_ignore": Route("conformance.own_ignore", is_atomic=False, ignore=("/sent_at",)),
     "/own_secret": Route("conformance.own_secret", is_atomic=False, has_secret=True),
-    "/any/plain": Route("conformance.any_plain", key_format="text"),
-    "/any/steps": Route("conformance.any_steps", key_format="text", has_steps=True),
-    "/any/own": Route(
-        "conformance.any_own", key_format="text", is_atomic=False, temporary_statuses=(500,)
-    ),
+    "/any/plain": any_route("conformance.any_plain"),
+    "/any/steps": any_route("conformance.any_steps", has_steps=True),
+    "/any/own": any_route("conformance.any_own", is_atomic=False, temporary_statuses=(500,)),
 }
 
 
