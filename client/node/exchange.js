@@ -30,7 +30,7 @@ const { andThen } = require('./waiting.js');
 /** @typedef {import('./http/messages.js').Request} Request */
 /** @typedef {import('./index.js').Options} Given */
 /**
- * @typedef {Required<Omit<Given, 'isolationLevel' | 'keyFormat' | 'routes'>>
+ * @typedef {Required<Omit<Given, 'isolationLevel' | 'keyFormat' | 'maxBodyValues' | 'routes'>>
  *   & Pick<Given, 'keyFormat'>} Options
  */
 /** @typedef {import('./exchange/turns.js').Turn} Turn */
@@ -38,6 +38,7 @@ const { andThen } = require('./waiting.js');
  * All requests of one idempotency() share this.
  * @typedef {object} Shared
  * @property {Options} options with the name of the header in lower case
+ * @property {import('./internal/body_limits.js').BodyLimits} bodyLimits
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
  * @property {boolean} hasRuleFunction whether the option routes is a function
  * @property {(request: Request) => void} forgetRules makes rulesFor() ask that function again
@@ -317,7 +318,7 @@ class Exchange {
     try {
       // Read the body before entering the queue, so that a stalled upload cannot block its retry.
       const ignoredFields = [...(route.rules.ignoredFields ?? [])];
-      const fingerprints = await fingerprintsOf(request, ignoredFields);
+      const fingerprints = await fingerprintsOf(request, ignoredFields, this.#shared.bodyLimits);
       this.#isSeenInPart = await isSeenInPart(request);
       // The server replaces a script's draft instead of refusing its key, which repeats its write.
       const holdsBackOlder = ignoredFields.length > 0 && !identity.by_script;

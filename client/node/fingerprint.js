@@ -74,7 +74,7 @@ function numbered(lines) {
  * @param {string[][]} ignored the steps of each pointer
  */
 function isIgnored(name, ignored) {
-  const names = name.replaceAll(']', '').split('[');
+  const names = name.replace(/]/g, '').split('[');
   return ignored.some(
     (steps) =>
       steps.length <= names.length &&
@@ -118,12 +118,22 @@ function coveredForm(form, ignoredFields) {
 }
 
 /**
+ * @param {Buffer} body
+ * @param {string[]} ignoredFields JSON Pointers
+ * @returns {Buffer | undefined} nothing if it has no canonical form
+ */
+function coveredJson(body, ignoredFields) {
+  const json = canonicalJson(body, ignoredFields.map(stepsOf));
+  return json === undefined ? undefined : Buffer.from(json);
+}
+
+/**
  * The bytes of a body that count.
  * @param {{ body: Buffer, contentType?: string, ignoredFields?: string[] }} request
  */
 function coveredBody({ body, contentType = '', ignoredFields = [] }) {
-  const json = canonicalJson(body, ignoredFields.map(stepsOf));
-  if (json !== undefined) return Buffer.from(json);
+  const json = coveredJson(body, ignoredFields);
+  if (json) return json;
   const form = readForm(body, contentType);
   if (form) return coveredForm(form, ignoredFields);
   const boundary = boundaryOf(contentType);
@@ -177,6 +187,7 @@ const fingerprintOf = ({ method, target, covered }) =>
 module.exports = {
   coveredBody,
   coveredForm,
+  coveredJson,
   fingerprintOf,
   hashOf,
   hashOfStream,

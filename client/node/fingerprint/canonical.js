@@ -3,38 +3,29 @@
 // demands. JSON.parse() accepts some texts that have no canonical form, so this file detects such
 // texts.
 const { isUtf8 } = require('node:buffer');
+const { mayBeNumberOrLiteral, outlineOf } = require('../internal/json_outline.js');
 
 const DEPTH_MAX = 1000;
+const LONG_TEXT = 1000;
 const PRIMITIVES = ['string', 'number', 'boolean'];
 const LONE_SURROGATE = /\p{Surrogate}/u;
 // JSON.stringify() leaves all other characters as they are.
 const MAY_NEED_ESCAPE = /[^ !#-[\]-\ud7ff]/;
-
-const QUOTE = 0x22;
-const COLON = 0x3a;
-const BACKSLASH = 0x5c;
-
-/**
- * The number of members that are written in a JSON text. JSON.parse() drops a duplicate.
- * @param {Buffer} bytes
- */
-function membersIn(bytes) {
-  let members = 0;
-  let isInString = false;
-  for (let index = 0; index < bytes.length; index++) {
-    const byte = bytes[index];
-    if (byte === BACKSLASH) index++;
-    else if (byte === QUOTE) isInString = !isInString;
-    else if (byte === COLON && !isInString) members++;
-  }
-  return members;
-}
 
 /** @param {string} text */
 function quoted(text) {
   if (!MAY_NEED_ESCAPE.test(text)) return `"${text}"`;
   if (LONE_SURROGATE.test(text)) throw new SyntaxError('lone surrogate');
   return JSON.stringify(text);
+}
+
+/**
+ * join() would copy a long text again at each level around it. A concatenation only points to it.
+ * @param {string[]} texts
+ */
+function withCommas(texts) {
+  const hasLongText = texts.some((text) => text.length > LONG_TEXT);
+  return hasLongText ? texts.reduce((all, text) => `${all},${text}`) : texts.join(',');
 }
 
 /**
@@ -50,11 +41,11 @@ function write(value, count, depth = 0) {
   if (typeof value !== 'object' || value === null) return String(value);
   if (depth === DEPTH_MAX) throw new SyntaxError('too deep');
   if (Array.isArray(value))
-    return `[${value.map((element) => write(element, count, depth + 1)).join(',')}]`;
+    return `[${withCommas(value.map((element) => write(element, count, depth + 1)))}]`;
   const names = Object.keys(value).sort(); // by UTF-16 code units
   count.members += names.length;
   const members = names.map((name) => `${quoted(name)}:${write(value[name], count, depth + 1)}`);
-  return `{${members.join(',')}}`;
+  return `{${withCommas(members)}}`;
 }
 
 /**
@@ -80,11 +71,14 @@ function remove(value, [step, ...rest]) {
  */
 function canonicalJson(bytes, ignored) {
   if (bytes.length === 0 || !isUtf8(bytes)) return undefined;
+  const outline = outlineOf(bytes);
+  const mayBeJson = outline ? outline.isWhole : mayBeNumberOrLiteral(bytes);
+  if (!mayBeJson) return undefined;
   try {
     const value = JSON.parse(bytes.toString());
     const count = { members: 0 };
     const canonical = write(value, count);
-    const hasDuplicate = count.members < membersIn(bytes);
+    const hasDuplicate = outline && count.members < outline.members; // JSON.parse() drops it
     if (hasDuplicate) return undefined;
     for (const steps of ignored) remove(value, steps);
     return ignored.length > 0 ? write(value, count) : canonical;

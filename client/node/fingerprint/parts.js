@@ -97,6 +97,8 @@ function fileNameIn(parameters) {
  */
 function readPart(piece) {
   const [head, content] = splitOnce(piece, '\r\n\r\n');
+  const hasEmptyLine = head.length < piece.length;
+  if (!hasEmptyLine) return undefined;
   const [padding, ...lines] = head.split('\r\n');
   const headers = lines.map((line) => splitOnce(line, ':'));
   const disposition = headers.find(
@@ -104,8 +106,7 @@ function readPart(piece) {
   );
   const parameters = parametersOf(disposition?.[1] ?? '');
   const name = parameters.get('name');
-  const hasEmptyLine = head.length < piece.length;
-  if (!hasEmptyLine || trimmed(padding) || name === undefined) return undefined;
+  if (trimmed(padding) || name === undefined) return undefined;
   return { name, fileName: fileNameIn(parameters), content };
 }
 

@@ -5,14 +5,22 @@ const { Http2ServerRequest } = require('node:http2');
 const { Readable } = require('node:stream');
 const { promisify } = require('node:util');
 const { gunzip, inflate } = require('node:zlib');
-const { coveredBody, coveredForm, hashOf, hashOfStream, targetOf } = require('../fingerprint.js');
+const {
+  coveredBody,
+  coveredForm,
+  coveredJson,
+  hashOf,
+  hashOfStream,
+  targetOf,
+} = require('../fingerprint.js');
 const { canonicalValue } = require('../fingerprint/canonical.js');
-const { isUrlEncoded } = require('../fingerprint/parts.js');
+const { boundaryOf, isUrlEncoded } = require('../fingerprint/parts.js');
+const { BodyLimits } = require('../internal/body_limits.js');
 const { BODY_MAX } = require('./held.js');
 const { olderFingerprintsOf } = require('./older.js');
 const { jsonOf, parsedForm, unsupportedBody } = require('./parsed.js');
-const { CHUNK_SIZE, FILE_MAX, Spool, tooLong, tooMuchText } = require('./spool.js');
-const { coveredStream, largeUploadOf } = require('./upload.js');
+const { CHUNK_SIZE, FILE_MAX, Spool, chunksOf, tooLong, tooMuchText } = require('./spool.js');
+const { coveredStream, isLarge, largeUploadOf } = require('./upload.js');
 
 /** @typedef {import('./messages.js').Request} Request */
 
@@ -264,19 +272,29 @@ async function sentBodyOf(request) {
 }
 
 /**
+ * @param {unknown} sent
+ * @returns {Buffer | Spool | undefined} nothing for the value of a parser
+ */
+function bytesIn(sent) {
+  if (typeof sent === 'string') return Buffer.from(sent);
+  return sent instanceof Spool || Buffer.isBuffer(sent) ? sent : undefined;
+}
+
+/**
  * @param {Request} request
  * @param {unknown} sent
  * @param {string[]} ignoredFields
  */
 async function coveredOf(request, sent, ignoredFields) {
   const contentType = request.headers['content-type'] ?? '';
-  if (typeof sent === 'string')
-    return coveredBody({ body: Buffer.from(sent), contentType, ignoredFields });
-  if (sent instanceof Spool || Buffer.isBuffer(sent)) {
-    const upload = await largeUploadOf(sent, contentType);
+  const body = bytesIn(sent);
+  if (body) {
+    const upload = await largeUploadOf(body, contentType);
     if (upload) return coveredForm(upload.form, ignoredFields);
-    if (sent instanceof Spool) return coveredStream(sent.chunks(), contentType);
-    return coveredBody({ body: sent, contentType, ignoredFields });
+    if (body instanceof Spool) return coveredStream(body.chunks(), contentType);
+    if (isLarge(body) && boundaryOf(contentType))
+      return coveredJson(body, ignoredFields) ?? coveredStream(chunksOf(body), contentType);
+    return coveredBody({ body, contentType, ignoredFields });
   }
   // Only the value of a parser is left.
   if (hasParts(request))
@@ -328,9 +346,15 @@ async function decodedBodyOf({ headers }, sent) {
  * @param {string[]} ignoredFields
  * @returns {Promise<{ fingerprint: string, older_fingerprints?: string[] }>}
  */
-async function fingerprintsOf(request, ignoredFields) {
+async function fingerprintsOf(request, ignoredFields, limits = new BodyLimits()) {
   const sent = await sentBodyOf(request);
   const decoded = await decodedBodyOf(request, sent);
+  // The value of a parser is in memory already, and has passed the limit of that parser.
+  for (const body of [decoded, bytesIn(sent)]) {
+    if (!body) continue;
+    limits.checkJson(body);
+    await limits.checkForm(body, request.headers['content-type'] ?? '');
+  }
   const [fingerprint, ...older] = new Set([
     ...(decoded ? await fingerprintsWith(request, decoded, ignoredFields) : []),
     ...(await fingerprintsWith(request, sent, ignoredFields)),

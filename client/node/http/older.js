@@ -12,7 +12,7 @@ const {
   jsonOf,
 } = require('./parsed.js');
 const { Spool } = require('./spool.js');
-const { largeUploadOf } = require('./upload.js');
+const { isLarge, largeUploadOf } = require('./upload.js');
 
 /** @typedef {import('./messages.js').Request} Request */
 
@@ -52,12 +52,20 @@ async function parsedUploads(request) {
 }
 
 /**
- * @param {import('./upload.js').Upload} upload
+ * Gives Node's parser a small upload as it is. Of a large one it gets only what we have counted,
+ * because it has no limits, and may read another type or boundary in an odd header.
+ * @param {Buffer | Spool} sent
+ * @param {import('./upload.js').Upload | undefined} large
  * @param {string} contentType
  */
-function bytesOfOutline({ outline }, contentType) {
-  const delimiter = `\r\n--${boundaryOf(contentType)}`;
-  return Buffer.from(['', ...outline, '--\r\n'].join(delimiter).slice(2), 'latin1');
+function responseWith(sent, large, contentType) {
+  if (Buffer.isBuffer(sent) && !isLarge(sent))
+    return new Response(sent, { headers: { 'Content-Type': contentType } });
+  if (!large) return undefined; // it is broken
+  const boundary = boundaryOf(contentType);
+  const text = ['', ...large.outline, '--\r\n'].join(`\r\n--${boundary}`).slice(2);
+  const headers = { 'Content-Type': `multipart/form-data; boundary=${JSON.stringify(boundary)}` };
+  return new Response(Buffer.from(text, 'latin1'), { headers });
 }
 
 /**
@@ -66,10 +74,8 @@ function bytesOfOutline({ outline }, contentType) {
  */
 async function webUploads(sent, contentType) {
   const large = await largeUploadOf(sent, contentType);
-  const bytes = large ? bytesOfOutline(large, contentType) : sent;
-  if (bytes instanceof Spool) return []; // it is broken, so version 1.2 has refused it
-  const response = new Response(bytes, { headers: { 'Content-Type': contentType } });
-  const form = await response.formData().catch(() => undefined);
+  const response = responseWith(sent, large, contentType);
+  const form = await response?.formData().catch(() => undefined);
   if (!form) return []; // version 1.2 has refused it
   const parts = [];
   for (const [name, value] of form) {
@@ -111,9 +117,9 @@ async function olderFingerprintsOf(request, sent) {
   if (sent instanceof Spool && !boundaryOf(request.headers['content-type'] ?? ''))
     return [await hashOfStream({ method, path, query, covered: sent.chunks() })];
   const bodies = await olderBodiesOf(request, sent);
-  return bodies.map((body) =>
-    hashOf({ method, path, query, covered: coveredBody({ body: Buffer.from(body) }) }),
-  );
+  return bodies
+    .map((body) => (Buffer.isBuffer(body) ? body : Buffer.from(body)))
+    .map((body) => hashOf({ method, path, query, covered: coveredBody({ body }) }));
 }
 
 module.exports = { olderFingerprintsOf };

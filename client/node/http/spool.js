@@ -8,16 +8,29 @@ const { join } = require('node:path');
 const FILE_MAX = 2 * 1024 ** 3;
 const CHUNK_SIZE = 1024 * 1024;
 
-/** The client gets a 413. The message follows the name of the route in the log. */
-class ContentTooLarge extends Error {}
+/** The client gets a 413. */
+class ContentTooLarge extends Error {
+  /**
+   * @param {string} message follows the name of the route in the log
+   * @param {string} limit for the client
+   */
+  constructor(message, limit) {
+    super(message);
+    this.detail = `A request with an Idempotency-Key can have at most ${limit}.`;
+  }
+}
 
 const tooLong = () =>
   new ContentTooLarge(
     'got a body of more than 2 GB with a key. Send it in parts, or without a key.',
+    '2 GB',
   );
 
 const tooMuchText = () =>
-  new ContentTooLarge('got a form with a key and more than 64 MB of text. Send that as a file.');
+  new ContentTooLarge(
+    'got a form with a key and more than 64 MB of text. Send that as a file.',
+    '64 MB of text in a form',
+  );
 
 class Spool {
   #file;

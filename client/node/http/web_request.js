@@ -2,11 +2,12 @@
 // Finds the web platform's Request in a handler's argument, and reads its body in such a way that
 // the handler can still read it too.
 const { boundaryOf, isUrlEncoded, readForm } = require('../fingerprint/parts.js');
+const { BodyLimits } = require('../internal/body_limits.js');
 const { member } = require('../transaction/link.js');
 const { isForm } = require('./form.js');
 const { BODY_MAX } = require('./held.js');
 const { ContentTooLarge, FILE_MAX, Spool, tooLong, tooMuchText } = require('./spool.js');
-const { largeUploadOf } = require('./upload.js');
+const { isLarge, largeUploadOf } = require('./upload.js');
 
 const FIELD = 'idempotency_key';
 const BODY_MEMBERS = [
@@ -118,6 +119,7 @@ function streamOf(spool) {
 class RequestBody {
   #request;
   #hono;
+  #limits;
   #contentType;
   /** @type {Buffer | Spool | undefined} */
   #content;
@@ -129,9 +131,10 @@ class RequestBody {
    * @param {Request} request
    * @param {any} hono its own request, which keeps a body that a validator has read
    */
-  constructor(request, hono) {
+  constructor(request, hono, limits = new BodyLimits()) {
     this.#request = request;
     this.#hono = hono;
+    this.#limits = limits;
     this.#contentType = request.headers.get('content-type') ?? '';
   }
 
@@ -150,7 +153,7 @@ class RequestBody {
     try {
       this.#content = await this.#read();
       if (this.#content instanceof Spool) this.rewind();
-      await largeUploadOf(this.#content, this.#contentType); // it can have too much text
+      await this.#limits.checkForm(this.#content, this.#contentType);
     } catch (error) {
       if (!(error instanceof ContentTooLarge)) throw error;
       this.refusal = error;
@@ -166,9 +169,9 @@ class RequestBody {
     const isWanted = hasHeader || this.#request.bodyUsed || (await this.#mayHaveField());
     const content = isWanted && (await this.content());
     if (!content || this.refusal) return undefined;
-    const upload = await largeUploadOf(content, this.#contentType);
-    const form =
-      upload?.form ?? (content instanceof Spool ? undefined : readForm(content, this.#contentType));
+    const type = this.#contentType;
+    const isStreamed = content instanceof Spool || (isLarge(content) && boundaryOf(type));
+    const form = isStreamed ? (await largeUploadOf(content, type))?.form : readForm(content, type);
     const fields = form?.fields ?? [];
     return { [FIELD]: fields.filter(({ name }) => name === FIELD).map(({ value }) => value) };
   }

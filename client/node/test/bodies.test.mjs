@@ -251,6 +251,36 @@ for (const [kind, [parts, headers]] of Object.entries(refused)) {
   });
 }
 
+test('maxBodyValues has to be a positive integer', () => {
+  for (const maxBodyValues of [0, -1, 0.5, NaN, '300000']) {
+    const options = { principal: () => principal, maxBodyValues };
+    assert.throws(() => idempotency(original, options), /maxBodyValues has to be/);
+  }
+});
+
+test('maxBodyValues can raise the default limits', async () => {
+  const raised = idempotency(original, { principal: () => principal, maxBodyValues: 3_000_010 });
+  const statusOf = async ({ keyed }, fields) => {
+    const type = { 'Content-Type': 'application/x-www-form-urlencoded' };
+    const POST = keyed(async () => new Response(null, { status: 201 }));
+    return (await POST(webRequest(post(newKey(), '&'.repeat(fields - 1), type)))).status;
+  };
+  assert.equal(await statusOf(made, 300_000), 201);
+  assert.equal(await statusOf(made, 300_001), 413);
+  assert.equal(await statusOf(raised, 300_001), 201);
+});
+
+test('maxBodyValues does not limit what the application has parsed', async () => {
+  const { idempotent } = idempotency(original, { principal: () => principal, maxBodyValues: 1 });
+  const respond = idempotent((req, res) => res.status(201).json(req.body));
+  const send = await listen(express().use(express.json(), respond));
+  const response = await send(
+    post(newKey(), '[1,2,3]', { 'Content-Type': 'application/json' }),
+    '/',
+  );
+  assert.equal(response.status, 201);
+});
+
 test('keyed(): a stream without a length gets a 413 when it passes 2 GB', async () => {
   // This chunk only claims its length, so that the test does not have to write it.
   const last = Object.defineProperty(new Uint8Array(1), 'length', { value: 2048 * MB });

@@ -21,6 +21,7 @@ const original = new pg.Pool({ max: 5, ...(expectsFailovers && FOR_FAILOVERS) })
 const LISTED = { temporaryStatuses: [410, 423, 503], replayCookies: ['basket', 'theme'] };
 const ANY_KEY = {
   keyFormat: 'text',
+  maxBodyValues: Number(process.env.MAX_BODY_VALUES ?? 3000),
   atomic: false,
   routes: {
     '/any/own': { temporaryStatuses: [500] },

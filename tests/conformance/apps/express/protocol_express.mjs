@@ -7,13 +7,16 @@ import { beforePackage, handlerOf } from './scripted.mjs';
 const version = process.env.SERVICE === 'express_4' ? 'express-4' : 'express';
 const { default: express } = await import(version);
 const app = express().set('env', 'test'); // it logs no errors then
-app.use(
-  express.json({ strict: false }),
-  express.urlencoded({ extended: true }),
-  multer().any(),
-  express.raw({ type: (req) => !req.is('multipart/form-data') }),
-  beforePackage,
-);
+const parsers = express
+  .Router()
+  .use(
+    (req, res, next) => (req.path.startsWith('/any/') ? next('router') : next()),
+    express.json({ strict: false }),
+    express.urlencoded({ extended: true }),
+    multer().any(),
+    express.raw({ type: (req) => !req.is('multipart/form-data') }),
+  );
+app.use(parsers, beforePackage);
 for (const route of routesWith((req) => req.headers.user))
   app.post(route.path, route.idempotent(handlerOf(route)));
 addNativeRoutes(app, express.Router());

@@ -45,6 +45,10 @@ for (const route of routesWith((request) => request.headers.user)) {
   };
   // Each route has other options, so it gets a scope of its own.
   await app.register(async (scope) => {
+    if (route.path.startsWith('/any/')) {
+      scope.removeAllContentTypeParsers();
+      scope.addContentTypeParser('*', { parseAs: 'buffer' }, async (request, bytes) => bytes);
+    }
     await scope.register(route.fastify);
     scope.post(route.path, withSteps(route, respond));
   });

@@ -16,14 +16,13 @@ import { addNativeRoutes } from './native_koa.mjs';
 
 const app = new Koa();
 app.silent = true;
-app.use(
-  koaBody({
-    jsonStrict: false,
-    text: false,
-    multipart: true,
-    formidable: { allowEmptyFiles: true, minFileSize: 0 },
-  }),
-);
+const parse = koaBody({
+  jsonStrict: false,
+  text: false,
+  multipart: true,
+  formidable: { allowEmptyFiles: true, minFileSize: 0 },
+});
+app.use((ctx, next) => (ctx.path.startsWith('/any/') ? next() : parse(ctx, next)));
 app.use(async (ctx, next) => {
   ctx.state.early = await prepareEarly(ctx.headers.prepare, ctx.res);
   try {
