@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.10';
-SET LOCAL idempotency_migrate.portable_hash = '0013b71b110683a688f76874e94890eeda662abe62e05523d6bd0c764cfc55cc';
+SET LOCAL idempotency_migrate.portable_hash = '978b0881347224dee92f09ed1fcf8bedec37e467fc3d5cea55e12acc498ff5e1';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -2650,7 +2650,7 @@ BEGIN
     RETURN number;
   END IF;
   BEGIN
-    value := ltrim(number, '-');
+    value := abs(number::double precision);
   EXCEPTION WHEN numeric_value_out_of_range THEN
     IF number ~ '[eE]-' OR number ~ '^-?0[.]0[^eE]*$' THEN
       RETURN '0';
@@ -2713,59 +2713,103 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_string IS
 'Internal: writes a string as canonical JSON.';
 
+-- Members are ordered by their UTF-16 code units: characters from U+E000 to U+FFFF come last.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_sort_key(name text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+AS $$
+BEGIN
+  RETURN (
+    SELECT string_agg(
+      chr(CASE
+        WHEN code < 57344 THEN code
+        WHEN code < 65536 THEN code + 1048576
+        ELSE code - 8192
+      END),
+      '' ORDER BY number)
+    FROM (
+      SELECT ascii(c) AS code, number
+      FROM string_to_table(name, NULL) WITH ORDINALITY AS characters (c, number)
+    ) AS codes);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_sort_key IS
+'Internal: a text whose bytes sort as the name of a member does in canonical JSON.';
+
+-- Each level of a recursion holds copies of its text, so a plain recursion would need depth times
+-- size in memory. Here a child with more than half of the text leaves a gap, which the next round
+-- of the loop fills. The function calls itself only for the other children, so the text halves with
+-- each call. Short children never leave a gap, because a call is faster.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
 AS $$
 DECLARE
+  gap CONSTANT text := E'\x01'; -- canonical JSON has no control characters
+  before_gap text;
+  after_gap text;
+  size_limit integer; -- at most one child is larger
+  large_child json;
   canonical text;
   has_duplicate boolean;
 BEGIN
-  IF depth > 500 THEN -- PostgreSQL's stack has room for about 650 levels
-    RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
-  END IF;
-  CASE json_typeof(value)
-    WHEN 'object' THEN
-      -- Members are ordered by their UTF-16 code units: characters from U+E000 to U+FFFF come last.
-      SELECT
-        '{' || coalesce(string_agg(
-          @extschema@.idempotency_canonical_string(name)
-            || ':' || @extschema@.idempotency_canonical_value(member, depth + 1),
-          ','
-          ORDER BY CASE
-            WHEN name !~ E'[\\uE000-\\U0010FFFF]' THEN name
-            ELSE (
-              SELECT string_agg(
-                chr(CASE
-                  WHEN code < 57344 THEN code
-                  WHEN code < 65536 THEN code + 1048576
-                  ELSE code - 8192
-                END),
-                '' ORDER BY number)
-              FROM (
-                SELECT ascii(c) AS code, number
-                FROM regexp_split_to_table(name, '') WITH ORDINALITY AS characters (c, number)
-              ) AS codes)
-          END COLLATE "C"), '') || '}',
-        count(*) > count(DISTINCT name)
-      INTO canonical, has_duplicate
-      FROM json_each(value) AS members (name, member);
-      IF has_duplicate THEN
-        RAISE duplicate_json_object_key_value USING MESSAGE = 'duplicate member name';
-      END IF;
-    WHEN 'array' THEN
-      SELECT '[' || coalesce(string_agg(
-        @extschema@.idempotency_canonical_value(item, depth + 1), ',' ORDER BY number), '') || ']'
-      INTO canonical
-      FROM json_array_elements(value) WITH ORDINALITY AS items (item, number);
-    WHEN 'string' THEN
-      canonical := @extschema@.idempotency_canonical_string(value #>> '{}');
-    WHEN 'number' THEN
-      canonical := @extschema@.idempotency_canonical_number(btrim(value::text, E' \t\n\r'));
-    ELSE
-      canonical := btrim(value::text, E' \t\n\r');
-  END CASE;
-  RETURN canonical;
+  LOOP
+    IF depth > 500 THEN -- another limit would change the fingerprints of stored keys
+      RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
+    END IF;
+    CASE json_typeof(value)
+      WHEN 'string' THEN
+        canonical := @extschema@.idempotency_canonical_string(value #>> '{}');
+        EXIT;
+      WHEN 'number' THEN
+        -- btrim would need 12 bytes for each character.
+        canonical := @extschema@.idempotency_canonical_number(
+          translate(value::text, E' \t\n\r', ''));
+        EXIT;
+      WHEN 'object' THEN
+        size_limit := octet_length(value::text) / 2 + 200;
+        SELECT
+          '{' || coalesce(string_agg(
+            @extschema@.idempotency_canonical_string(name) || ':' || CASE
+              WHEN pg_column_size(member) > size_limit THEN gap
+              ELSE @extschema@.idempotency_canonical_value(member, depth + 1)
+            END,
+            ','
+            ORDER BY CASE
+              WHEN name !~ E'[\\uE000-\\U0010FFFF]' THEN name
+              ELSE @extschema@.idempotency_canonical_sort_key(name)
+            END COLLATE "C"), '') || '}',
+          (array_agg(member) FILTER (WHERE pg_column_size(member) > size_limit))[1],
+          count(*) > count(DISTINCT name)
+        INTO canonical, large_child, has_duplicate
+        FROM json_each(value) AS members (name, member);
+        IF has_duplicate THEN
+          RAISE duplicate_json_object_key_value USING MESSAGE = 'duplicate member name';
+        END IF;
+      WHEN 'array' THEN
+        size_limit := octet_length(value::text) / 2 + 200;
+        SELECT
+          '[' || coalesce(string_agg(
+            CASE
+              WHEN pg_column_size(item) > size_limit THEN gap
+              ELSE @extschema@.idempotency_canonical_value(item, depth + 1)
+            END,
+            ',' ORDER BY number), '') || ']',
+          (array_agg(item) FILTER (WHERE pg_column_size(item) > size_limit))[1]
+        INTO canonical, large_child
+        FROM json_array_elements(value) WITH ORDINALITY AS items (item, number);
+      ELSE
+        canonical := translate(value::text, E' \t\n\r', '');
+        EXIT;
+    END CASE;
+    EXIT WHEN large_child IS NULL;
+    before_gap := concat(before_gap, split_part(canonical, gap, 1));
+    after_gap := concat(split_part(canonical, gap, 2), after_gap);
+    value := large_child;
+    depth := depth + 1;
+  END LOOP;
+  RETURN coalesce(before_gap || canonical || after_gap, canonical);
 END
 $$;
 
@@ -2836,6 +2880,7 @@ $$;
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_canonical_number,
   @extschema@.idempotency_canonical_string,
+  @extschema@.idempotency_canonical_sort_key,
   @extschema@.idempotency_canonical_value,
   @extschema@.idempotency_canonical_json
 TO PUBLIC;

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Stores JSON that would fill the memory as jsonb, in a session with a memory cap, with both installations. Prints a line per test.
+# Also computes the fingerprints of deep JSON and long tokens under that cap.
 # Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
@@ -27,6 +28,23 @@ SQL
 }
 gives() { diff <(echo "$1") <(store "${@:2}" 2>&1 | paste --serial --delimiters '|'); } # EXPECTED DATABASE SQL-FOR-THE-BODY
 
+# Runs statements under the cap. The table "request" has the body, so they spend no time on making it.
+with_request() { # DATABASE SQL-FOR-THE-BODY STATEMENTS
+  psql --no-psqlrc --quiet --tuples-only --no-align --set ON_ERROR_STOP=1 --dbname "$1" <<SQL
+CREATE TEMPORARY TABLE request (body text);
+ALTER TABLE request ALTER body SET STORAGE EXTERNAL;
+INSERT INTO request VALUES ($2) RETURNING pg_backend_pid() AS pid \gset
+\setenv PID :pid
+\! tests/support/cluster.sh as '$cluster' prlimit --pid "\$PID" --data=$cap
+$3;
+SQL
+}
+has_fingerprint_of() { # DATABASE SQL-FOR-THE-BODY SQL-FOR-THE-HASHED-TEXT
+  ends_with 0 '^t$' with_request "$1" "$2" \
+    "SELECT idempotency_fingerprint('POST', '/', body) = sha256(convert_to(E'POST\n/\n' || $3, 'UTF8')) FROM request"
+}
+nested() { echo "repeat('$2', $1) || $3 || repeat('$4', $1)"; } # TIMES OPENING SQL-FOR-THE-VALUE CLOSING
+
 as_sent="as sent|/$id|\"7\"|t|t"
 as_jsonb="jsonb|/$id|\"7\"|f|f"
 for installation in extension portable; do
@@ -53,3 +71,22 @@ for installation in extension portable; do
   check 'many strings beside an exponent are jsonb' "$as_jsonb" "$(object_with "'\"a\":[' || repeat('\"x\",', 200000) || '1e308]'")"
   check '2 MB of the smallest values are jsonb' "$as_jsonb" "$(object_with "'\"a\":[' || repeat('0,', 1048500) || '0]'")"
 done
+
+long_string="to_json(repeat('x', 600000))::text"
+for installation in extension portable; do
+  check() { test_that "$installation: the fingerprint of $1" has_fingerprint_of "$installation" "${@:2}"; }
+
+  check 'deep arrays' "$(nested 499 '[1.0, ' "$long_string" ', 2.0]')" "$(nested 499 '[1,' "$long_string" ',2]')"
+  check 'deep objects' \
+    "$(nested 499 '{"c":"\u0001","b":' "$long_string" ',"a":null}')" "$(nested 499 '{"a":null,"b":' "$long_string" ',"c":"\u0001"}')"
+  check 'a duplicate name in a large child' "$(nested 1 '[ {"a":0,"a":' "$long_string" '}]')" body
+  check 'a long number' "' -0.' || repeat('3', 16000000)" "'-0.3333333333333333'"
+  check 'long white space' "' true' || repeat(' ', 16000000)" "'true'"
+
+  # Without the timeout, the SQL-only installation would need many minutes.
+  test_that "$installation: statement_timeout ends a fingerprint" \
+    ends_with 3 'due to statement timeout' with_request "$installation" "$(nested 499 '[' "repeat('1e-7,', 3000000) || '0'" ']')" \
+    "SET statement_timeout = '20ms'; SELECT idempotency_fingerprint('POST', '/', body) FROM request"
+done
+test_that 'portable: a large value below 500 arrays is hashed as it is' \
+  has_fingerprint_of portable "$(nested 500 '[ ' "to_json(repeat('x', 2000))::text" ']')" body
