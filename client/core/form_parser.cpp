@@ -127,14 +127,21 @@ std::optional<std::string> header_parameter(std::string_view header_value, std::
 
 std::vector<FormPart> parse_urlencoded(std::string_view body) {
     std::vector<FormPart> parts;
+    while (std::optional<FormPart> field = take_urlencoded_field(body)) {
+        parts.push_back(std::move(*field));
+    }
+    return parts;
+}
+
+std::optional<FormPart> take_urlencoded_field(std::string_view& body) {
     while (!body.empty()) {
         std::string_view pair = take_until(body, "&");
         if (!pair.empty()) {
             const std::string_view name = take_until(pair, "=");
-            parts.push_back({.name = form_decoded(name), .file_name = std::nullopt, .content = form_decoded(pair)});
+            return FormPart{.name = form_decoded(name), .file_name = std::nullopt, .content = form_decoded(pair)};
         }
     }
-    return parts;
+    return std::nullopt;
 }
 
 std::optional<std::vector<FormPart>> parse_multipart(std::string_view body, std::string_view boundary) {

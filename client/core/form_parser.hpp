@@ -26,6 +26,10 @@ struct FormPart {
 /// Reads `application/x-www-form-urlencoded`. This cannot fail, because any sequence of bytes is a valid form.
 [[nodiscard]] std::vector<FormPart> parse_urlencoded(std::string_view body);
 
+/// Removes the first field from a URL-encoded form, for a caller that need not hold all fields at once.
+/// @return nothing if no field is left
+[[nodiscard]] std::optional<FormPart> take_urlencoded_field(std::string_view& body);
+
 /// Reads `multipart/form-data`.
 /// @return nothing if the body is not well-formed
 [[nodiscard]] std::optional<std::vector<FormPart>> parse_multipart(std::string_view body, std::string_view boundary);

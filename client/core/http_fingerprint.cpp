@@ -8,6 +8,8 @@
 #include <map>
 #include <memory>
 #include <new>
+#include <optional>
+#include <vector>
 
 namespace idempotency {
 namespace {
@@ -50,7 +52,8 @@ bool ends_with_index(std::string_view name) {
     return before_digits != std::string_view::npos && before_digits + 1 < name.size() && name[before_digits] == '[';
 }
 
-/// The lines of the fields of a form, or those of its files.
+/// The lines of the fields of a form, or those of its files. A field can be as short as two bytes, so the lines share
+/// one buffer.
 class FormLines {
 public:
     FormLines(std::string_view kind, const IgnoredFields& ignored) : kind_(kind), ignored_(ignored) {}
@@ -62,23 +65,44 @@ public:
         if (key_and_csrf_tokens.matches_form_field(name) || ignored_.matches_form_field(name)) {
             return;
         }
-        std::string& lines = lines_by_name_[name];
-        lines.append(kind_).append(with_size(name));
+        const std::size_t begin = buffer_.size();
+        buffer_ += name;
         for (const std::string_view item : items) {
-            lines += with_size(item);
+            buffer_ += with_size(item);
         }
-        lines += '\n';
+        buffer_ += '\n';
+        lines_.push_back({.begin = begin, .end_of_name = begin + name.size(), .end = buffer_.size()});
+        text_size_ += kind_.size() + with_size(name).size() + rest_of(lines_.back()).size();
     }
 
-    [[nodiscard]] std::string sorted() const {
+    /// Lines with the same name keep their order.
+    [[nodiscard]] std::string sorted() {
+        std::stable_sort(lines_.begin(), lines_.end(),
+                         [this](const Line& a, const Line& b) { return name_of(a) < name_of(b); });
         std::string text;
-        for (const auto& [name, lines] : lines_by_name_) {
-            text += lines;
+        text.reserve(text_size_);
+        for (const Line& line : lines_) {
+            text.append(kind_).append(with_size(name_of(line))).append(rest_of(line));
         }
         return text;
     }
 
 private:
+    /// Where buffer_ has the name of a line, and the text that follows the name.
+    struct Line {
+        std::size_t begin;
+        std::size_t end_of_name;
+        std::size_t end;
+    };
+
+    [[nodiscard]] std::string_view name_of(const Line& line) const {
+        return {buffer_.data() + line.begin, line.end_of_name - line.begin};
+    }
+
+    [[nodiscard]] std::string_view rest_of(const Line& line) const {
+        return {buffer_.data() + line.end_of_name, line.end - line.end_of_name};
+    }
+
     static std::string with_size(std::string_view item) {
         return std::string(" ").append(std::to_string(item.size())).append(":").append(item);
     }
@@ -99,8 +123,18 @@ private:
     std::string_view kind_;
     const IgnoredFields& ignored_;
     std::map<std::string, std::size_t> counts_;
-    std::map<std::string, std::string> lines_by_name_;
+    std::string buffer_;
+    std::vector<Line> lines_;
+    std::size_t text_size_ = 0;  ///< of the result of sorted()
 };
+
+CoveredBody cover_urlencoded(std::string_view body, const IgnoredFields& ignored) {
+    FormLines fields("field", ignored);
+    while (const std::optional<FormPart> field = take_urlencoded_field(body)) {
+        fields.add(field->name, {field->content});
+    }
+    return {CoveredBody::Kind::form, fields.sorted()};
+}
 
 }  // namespace
 
@@ -130,7 +164,7 @@ CoveredBody cover_body(std::string_view content_type, std::string_view body, con
     }
     const std::string type = media_type_of(content_type);
     if (type == "application/x-www-form-urlencoded") {
-        return cover_form(parse_urlencoded(body), ignored);
+        return cover_urlencoded(body, ignored);
     }
     const std::string boundary = header_parameter(content_type, "boundary").value_or("");
     if (!type.starts_with("multipart/") || boundary.empty()) {

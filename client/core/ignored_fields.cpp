@@ -36,10 +36,14 @@ std::vector<std::string> steps_of_pointer(const std::string& pointer) {
     return steps;
 }
 
-std::vector<std::string> steps_of_form_field(std::string_view name) {
+/// Stops after `limit` steps, because each byte of a name can begin another step.
+std::vector<std::string> steps_of_form_field(std::string_view name, std::size_t limit) {
     std::vector<std::string> steps(1);
     for (const char c : name) {
         if (c == '[') {
+            if (steps.size() >= limit) {
+                break;
+            }
             steps.emplace_back();
         } else if (c != ']') {
             steps.back() += c;
@@ -167,7 +171,11 @@ IgnoredFields::IgnoredFields(const std::vector<std::string>& pointers) {
 }
 
 bool IgnoredFields::matches_form_field(std::string_view name) const {
-    const std::vector<std::string> names = steps_of_form_field(name);
+    std::size_t longest_pointer = 0;
+    for (const std::vector<std::string>& steps : pointers_) {
+        longest_pointer = std::max(longest_pointer, steps.size());
+    }
+    const std::vector<std::string> names = steps_of_form_field(name, longest_pointer);
     return std::any_of(pointers_.begin(), pointers_.end(), [&names](const std::vector<std::string>& steps) {
         return steps.size() <= names.size() && std::equal(steps.begin(), steps.end(), names.begin(), step_matches);
     });

@@ -57,6 +57,16 @@ TEST(HttpFingerprint, OfAFormIsWhatSqlMakesOfItsLines) {
                   "POST", "/orders", "field 6:sku[0] 3:A 1\nfield 7:tags[0] 3:new\nfield 7:tags[1] 3:red\n"));
 }
 
+TEST(HttpFingerprint, KeepsTheOrderOfManyFieldsWithOneIndex) {
+    std::string form;
+    std::string lines;
+    for (int value = 199; value >= 100; --value) {
+        form += "a[0]=" + std::to_string(value) + "&";
+        lines += "field 4:a[0] 3:" + std::to_string(value) + "\n";
+    }
+    EXPECT_EQ(cover_body("application/x-www-form-urlencoded", form).text, lines);
+}
+
 TEST(HttpFingerprint, ParsedPartsGiveTheSameAsTheBytes) {
     const std::string upload =
         "--B\r\nContent-Disposition: form-data; name=\"sku\"\r\n\r\nA\r\n"
