@@ -43,7 +43,7 @@ class PgIdempotency
       @late_user_remedy = late_user_remedy
       @pass_number = PassCounter.of(env).add
       @log = Log.new(env)
-      @request = Request.new(env, options.header)
+      @request = Request.new(env, options.header, options.max_body_values)
       @rules = find_rules
       @lease = nil
       @events = nil
@@ -210,6 +210,8 @@ class PgIdempotency
       yield store, members_for(user)
     rescue Turns::TimedOut
       refusal(:request_in_progress, store)
+    rescue BodyLimits::Exceeded => e
+      refuse_body(e.message, store)
     rescue TooLarge
       refusal(:content_too_large, store)
     rescue StandardError => e
@@ -233,8 +235,16 @@ class PgIdempotency
       end
     end
 
-    def refusal(code, store)
-      response = Response.problem(code, @request.correlation_id, error_url: store.error_url)
+    def refuse_body(limit, store)
+      @log.warn("refused a body with more than #{limit}. The option max_body_values scales this " \
+                'limit, but allows no more than 64 MB of text.')
+      refusal(:content_too_large, store,
+              detail: "A request with an Idempotency-Key can have at most #{limit}.")
+    end
+
+    def refusal(code, store, detail: nil)
+      response = Response.problem(code, @request.correlation_id,
+                                  error_url: store.error_url, detail: detail)
       @events.report(:refused, status: response.status, detail: code.to_s)
       in_place_of_handler(response)
     end

@@ -10,10 +10,14 @@
 #   database_timeout           the seconds that the gem waits for the reply to one of its own
 #                              statements, plus any wait for a key; by default 60, and no limit for
 #                              a commit, which may be waiting for a synchronous standby
+#   max_body_values            the most names and values in the JSON of a request with a key, by
+#                              default 3,000,000; the other limits on a body scale with it, see
+#                              docs/limits.md
 #   create_principals          with false, unknown users get a 401 and are not added to principals
 #   action                     a function that names the operation, by default its method and path
 #   on_event                   gets each Event of a keyed request: kind, action, status, error
 #                              and detail
+require 'pg_idempotency/fingerprint/body_limits'
 require 'pg_idempotency/routes'
 
 class PgIdempotency
@@ -29,11 +33,12 @@ class PgIdempotency
 
   Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
                        :on_event, :routes, :header, :atomic, :key_format, :database_timeout,
-                       keyword_init: true) do
+                       :max_body_values, keyword_init: true) do
     # Raises an ArgumentError if an option is missing, unknown or invalid.
     def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base',
                 create_principals: true, action: nil, on_event: nil, routes: {},
-                header: 'Idempotency-Key', key_format: nil, atomic: true, database_timeout: UNSET)
+                header: 'Idempotency-Key', key_format: nil, atomic: true, database_timeout: UNSET,
+                max_body_values: BodyLimits::DEFAULT)
       unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
         raise ArgumentError, "header: #{header.inspect} is not the name of a header"
       end
@@ -41,12 +46,15 @@ class PgIdempotency
       unless key_format.nil? || KEY_FORMATS.include?(key_format.to_s)
         raise ArgumentError, 'key_format has to be :uuidv7, :uuid or :text'
       end
+      unless max_body_values.is_a?(Integer) && max_body_values.positive?
+        raise ArgumentError, 'max_body_values has to be a positive integer'
+      end
 
       new(principal: principal, guest: guest, tenant: tenant, connection_class: connection_class,
           create_principals: create_principals, action: action, on_event: on_event,
           routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header,
           atomic: atomic, key_format: key_format&.to_s,
-          database_timeout: seconds_of(database_timeout))
+          database_timeout: seconds_of(database_timeout), max_body_values: max_body_values)
     end
 
     def self.seconds_of(timeout)

@@ -22,8 +22,9 @@ class PgIdempotency
 
     attr_reader :env
 
-    def initialize(env, header)
+    def initialize(env, header, max_body_values = BodyLimits::DEFAULT)
       @env = env
+      @limits = BodyLimits.new(max_body_values)
       @header = Request.variable_of(header)
       @original = nil
       @session = nil
@@ -108,7 +109,7 @@ class PgIdempotency
     def body = @body ||= body_from(-> { input })
 
     def body_from(rewound, ignored_fields = [])
-      Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields)
+      Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields, limits: @limits)
     end
 
     def fingerprint_of(body)

@@ -101,10 +101,10 @@ class PgIdempotency
 
     def self.of(reply) = new(reply.status, {}, ''.b).amend(reply)
 
-    def self.problem(code, correlation_id, error_url: 'about:blank')
+    def self.problem(code, correlation_id, error_url: 'about:blank', detail: nil)
       problem = PROBLEMS.fetch(code)
       document = { type: error_url.gsub('{code}', code.to_s), title: problem.title,
-                   status: problem.status, detail: problem.detail, code: code,
+                   status: problem.status, detail: detail || problem.detail, code: code,
                    correlation_id: correlation_id }
       new(problem.status, problem.headers, ''.b).replace(JSON.generate(document), PROBLEM_TYPE)
     end

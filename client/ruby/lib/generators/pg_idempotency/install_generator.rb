@@ -13,11 +13,13 @@ class PgIdempotency
       With the authentication that Rails generates:
 
         idempotent principal: -> { Current.user.id if authenticated? }, key_format: :text,
+                   max_body_values: 300_000,
                    atomic: false, routes: { 'POST /orders' => { atomic: true } }
 
       With Devise, or anything else that has current_user:
 
         idempotent principal: -> { current_user&.id }, key_format: :text,
+                   max_body_values: 300_000,
                    atomic: false, routes: { 'POST /orders' => { atomic: true } }
 
       With atomic: false, your controllers commit as they do today. Give atomic: true to a route

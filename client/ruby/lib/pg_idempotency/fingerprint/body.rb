@@ -1,5 +1,7 @@
 # The body of a request, and the part of it that the fingerprint covers.
+require 'pg_idempotency/fingerprint/body_limits'
 require 'pg_idempotency/fingerprint/canonical_json'
+require 'pg_idempotency/fingerprint/field_search'
 require 'pg_idempotency/fingerprint/form_lines'
 require 'pg_idempotency/fingerprint/input'
 require 'pg_idempotency/fingerprint/multipart'
@@ -20,10 +22,11 @@ class PgIdempotency
 
     # rewound returns a stream that is at the start of the body.
     # ignored_fields are JSON Pointers. One that is not valid raises an ArgumentError.
-    def initialize(content_type, rewound, ignored_fields: [])
+    def initialize(content_type, rewound, ignored_fields: [], limits: BodyLimits.new)
       @media_type = Multipart.trim(content_type.b.partition(';').first).downcase
       @boundary = Multipart.parameters(content_type.b)['boundary'].to_s
       @input = Input.new(rewound)
+      @limits = limits
       @pointers = ignored_fields.map { |pointer| Body.steps_of(pointer) }
     end
 
@@ -34,11 +37,7 @@ class PgIdempotency
     # it can, and raises TooLarge only if the body may have the field. is_too_long comes from
     # Content-Length.
     def values_of(name, is_too_long: false)
-      return urlencoded_values(name, is_too_long) unless upload?
-      return [] unless @input.match?(Regexp.new(Regexp.escape(name)), name.bytesize)
-
-      found = upload_parts { |part| raise TooLarge if is_too_long && part.name == name }
-      found.to_a.select { |part| part.name == name }.map(&:content)
+      upload? ? upload_values(name, is_too_long) : urlencoded_values(name, is_too_long)
     end
 
     # Returns what the fingerprint covers, as a string or as chunks. Raises TooLarge. A well-formed
@@ -62,26 +61,45 @@ class PgIdempotency
     def delimiter = "--#{@boundary}".b
 
     def long_covered
-      raise TooLarge if @media_type == URLENCODED
+      @limits.check(:form_text, length) if @media_type == URLENCODED
 
       multipart? ? @input.replacing(delimiter, '--') : @input
     end
 
     def json
-      @json = CanonicalJson.of(@input.bytes, @pointers) unless defined?(@json)
+      @json = CanonicalJson.of(@input.bytes, @pointers, @limits) unless defined?(@json)
       @json
     end
 
     # Returns nil for a broken upload.
     def upload_parts(&on_part)
       unless defined?(@upload_parts)
-        @upload_parts = Multipart.new(@input.stream, @boundary).parts(&on_part)
+        @upload_parts = Multipart.new(@input.stream, @boundary, @limits).parts(&on_part)
       end
       @upload_parts
     end
 
+    def upload_values(name, is_too_long)
+      return [] unless @input.match?(Regexp.new(Regexp.escape(name)), name.bytesize)
+
+      found = upload_parts { |part| raise TooLarge if is_too_long && part.name == name }
+      found.to_a.select { |part| part.name == name }.map(&:content)
+    rescue BodyLimits::Exceeded
+      raise if FieldSearch.new(@input.stream, @boundary, name).found?
+
+      []
+    end
+
+    # Returns the bytes of a URL-encoded form that is within the limits.
+    def urlencoded_bytes
+      @limits.check(:form_text, length)
+      @limits.check(:fields, @input.bytes.count('&') + 1)
+      @limits.check(:escapes, @input.bytes.count('%+['))
+      @input.bytes
+    end
+
     def urlencoded_parts
-      @input.bytes.split('&').reject(&:empty?).map do |pair|
+      urlencoded_bytes.split('&').reject(&:empty?).map do |pair|
         name, _, value = pair.tr('+', ' ').partition('=')
         Multipart::Part.new(name: Multipart.unescape(name), content: Multipart.unescape(value))
       end
@@ -91,9 +109,9 @@ class PgIdempotency
       letters = name.bytes.map { |byte| format('(?:\x%<byte>02x|(?i:%%%<byte>02x))', byte: byte) }
                     .join
       return [] unless @input.match?(/&#{letters}=[^&]/, (3 * name.bytesize) + 3, first: '&')
-      raise TooLarge if is_too_long || @input.long?
+      raise TooLarge if is_too_long
 
-      @input.bytes.scan(/(?:\A|&)#{letters}=([^&]*)/).map do |(value)|
+      urlencoded_bytes.scan(/(?:\A|&)#{letters}=([^&]*+)/).map do |(value)|
         Multipart.unescape(value.tr('+', ' '))
       end
     end

@@ -1,14 +1,20 @@
 # Converts JSON to its canonical form (RFC 8785). We cannot use JSON.parse, because it accepts
 # comments, duplicate members and lone surrogates, and its versions differ in what they accept.
 require 'strscan'
+require 'pg_idempotency/fingerprint/body_limits'
 require 'pg_idempotency/fingerprint/canonical_number'
+require 'pg_idempotency/fingerprint/json_counter'
 
 class PgIdempotency
   class CanonicalJson
     class Invalid < StandardError; end
 
     DEPTH_MAX = 1000
-    SPACE = /[ \t\r\n]*/
+    COPIED_MAX = 4096 # see enclose
+    CACHED_ESCAPES_MAX = 20_000
+    # A pattern needs memory for each repetition, unless it repeats one character possessively. So
+    # each repeated group has a bound, and long strings are read in parts.
+    SPACE = /[ \t\r\n]*+/
     # These patterns skip the space before a value, so the scanner then stands at the value's start.
     OBJECT_START = /\{#{SPACE}/
     ARRAY_START = /\[#{SPACE}/
@@ -18,7 +24,8 @@ class PgIdempotency
     ARRAY_END = /#{SPACE}\]/
     LITERAL = /true|false|null/
     NUMBER = /-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][+-]?[0-9]++)?/
-    STRING = %r{"(?:[^"\\\x00-\x1f]++|\\["\\/bfnrt]|\\u\h{4})*+"}
+    PART_OF_STRING = %r{(?>(?:[^"\\\x00-\x1f]++|\\["\\/bfnrt]|\\u\h{4}){1,1000})}
+    STRING = /"#{PART_OF_STRING}*+"/ # kept because version 1.3 had this constant
     NEEDS_ESCAPE = /["\\\x00-\x1f]/
     ESCAPE = /\\u[dD][89abAB]\h\h\\u\h{4}|\\u\h{4}|\\./ # the escape of one character
     SHORT_ESCAPES = { '"' => '\"', '\\' => '\\\\', "\b" => '\b', "\f" => '\f', "\n" => '\n',
@@ -27,7 +34,7 @@ class PgIdempotency
 
     # These patterns match values that are already canonical, as most are. A decimal is canonical if
     # it has at most 15 digits, no zero at its end, and is not below 0.000001.
-    PLAIN_STRING = /"(?:[^"\\\x00-\x1f]++|\\["\\bfnrt])*+"/
+    PLAIN_STRING = /"[^"\\\x00-\x1f]*+(?:"|(?>(?:\\["\\bfnrt][^"\\\x00-\x1f]*+){1,200})")/
     PLAIN_INTEGER = /0|-?[1-9][0-9]{0,14}/
     PLAIN_DECIMAL = /-?(?![0-9.]{17}|0\.0{6})(?:0|[1-9][0-9]*+)\.[0-9]++(?<!0)/
     PLAIN_VALUE = /#{PLAIN_STRING}|(?:#{PLAIN_INTEGER}|#{PLAIN_DECIMAL})(?![0-9.eE])|#{LITERAL}/
@@ -37,10 +44,12 @@ class PgIdempotency
     PLAIN_ELEMENTS = /#{PLAIN_VALUE}(?:,#{PLAIN_VALUE}){0,255}/
 
     # Returns the canonical bytes without the members that the pointers name, or nil if there is no
-    # canonical form. Each pointer is an array of its steps.
-    def self.of(bytes, pointers = [])
+    # canonical form. Each pointer is an array of its steps. Raises BodyLimits::Exceeded.
+    def self.of(bytes, pointers = [], limits = BodyLimits.new)
       text = bytes.dup.force_encoding(Encoding::UTF_8)
-      new(text).document(pointers).b if text.valid_encoding?
+      return unless text.valid_encoding? && JsonCounter.worth_parsing?(bytes.b, limits)
+
+      new(text).document(pointers).b
     rescue Invalid
       nil
     end
@@ -48,20 +57,27 @@ class PgIdempotency
     def initialize(text)
       @scanner = StringScanner.new(text)
       # A document repeats few escapes, so each is decoded once.
-      @characters = Hash.new do |known, escape|
-        known[escape] = CHARACTERS[escape] || character_of(escape)
-      end
-      @canonical_escapes = Hash.new { |known, escape| known[escape] = escaped(@characters[escape]) }
+      @characters = cache { |escape| CHARACTERS[escape] || character_of(escape) }
+      @canonical_escapes = cache { |escape| escaped(@characters[escape]) }
     end
 
     def document(pointers)
       @scanner.skip(SPACE)
       canonical = value(pointers, 0)
       @scanner.skip(SPACE)
-      @scanner.eos? ? canonical : raise(Invalid)
+      raise Invalid unless @scanner.eos?
+
+      canonical.is_a?(Array) ? canonical.flatten.join : canonical
     end
 
     private
+
+    def cache
+      Hash.new do |known, escape|
+        known.clear if known.size >= CACHED_ESCAPES_MAX
+        known[escape] = yield escape
+      end
+    end
 
     def expect(token) = @scanner.skip(token) || raise(Invalid)
 
@@ -95,15 +111,17 @@ class PgIdempotency
     def read_member(members, pointers, depth)
       if @scanner.skip(PLAIN_MEMBER)
         name = @scanner[1].freeze # a hash would copy a string that is not frozen
-        text = "\"#{name}\":#{@scanner[2] || value(inside(pointers, name), depth)}"
+        written = name
+        text = @scanner[2] || value(inside(pointers, name), depth)
       else
         name = string
         expect(COLON)
-        text = "\"#{escaped(name)}\":#{value(inside(pointers, name), depth)}"
+        written = escaped(name)
+        text = value(inside(pointers, name), depth)
       end
       raise Invalid if members.key?(name)
 
-      members[name] = text
+      members[name] = text.is_a?(Array) ? ["\"#{written}\":", text] : "\"#{written}\":#{text}"
     end
 
     def array(pointers, depth)
@@ -112,7 +130,7 @@ class PgIdempotency
 
       elements = [element(pointers, 0, depth)]
       elements << element(pointers, elements.size, depth) while more?(ARRAY_END)
-      "[#{elements.join(',')}]"
+      enclose('[', elements, ']')
     end
 
     # Reads an element of an array, or several at once if no pointer needs their indexes.
@@ -136,7 +154,16 @@ class PgIdempotency
                else
                  names.sort_by { |name| name.encode(Encoding::UTF_16BE).b }
                end
-      "{#{sorted.map! { |name| members[name] }.join(',')}}"
+      enclose('{', sorted.map! { |name| members[name] }, '}')
+    end
+
+    # Joins the texts with commas. Each level around the result would copy it again, so a long
+    # result is a nested array of strings, which is joined once, at the end of the document.
+    def enclose(opening, texts, closing)
+      return [opening, texts.flat_map { |text| [',', text] }.drop(1), closing] if texts.any?(Array)
+
+      joined = texts.join(',')
+      joined.bytesize > COPIED_MAX ? [opening, joined, closing] : "#{opening}#{joined}#{closing}"
     end
 
     # Reads a number, or returns nil if something else comes next.
@@ -145,11 +172,20 @@ class PgIdempotency
       CanonicalNumber.of(text) || raise(Invalid)
     end
 
-    def escaped_string = (@scanner.scan(STRING) || raise(Invalid)).gsub(ESCAPE, @canonical_escapes)
+    # Only the escapes \u and \/ can differ from their canonical form.
+    def escaped_string
+      text = raw_string
+      text.match?(%r{\\[u/]}) ? text.gsub(ESCAPE, @canonical_escapes) : text
+    end
 
-    def string
-      expect(STRING)
-      @scanner.matched[1..-2].gsub(ESCAPE, @characters)
+    def string = raw_string[1..-2].gsub(ESCAPE, @characters)
+
+    # Reads a string, and returns it as it was sent, with its quotes.
+    def raw_string
+      start = @scanner.pos
+      expect('"')
+      expect(PART_OF_STRING) until @scanner.skip('"')
+      @scanner.string.byteslice(start, @scanner.pos - start)
     end
 
     def character_of(escape)

@@ -4,7 +4,9 @@ class PgIdempotency
     SMALL_INTEGER = /\A-?[1-9][0-9]{0,14}\z/
     # String#to_f rounds a number of this length correctly.
     SHORT_DECIMAL = /\A[-.0-9]{1,19}\z/
-    PARTS = /\A-?(?<whole>[0-9]+)(?:\.(?<fraction>[0-9]+))?(?:e(?<exponent>.+))?\z/i
+    # An exponent of 12 digits is already out of range for any body, so we drop further digits.
+    PARTS = /\A-?(?<whole>[0-9]++)(?:\.(?<fraction>[0-9]++))?
+             (?:[eE](?<sign>[+-]?)0*+(?<exponent>[0-9]{0,12})[0-9]*+)?\z/x
     # No number between two doubles needs more digits to decide which one is nearer.
     DIGITS_MAX = 800
     POINTS = (-330..310)
@@ -32,12 +34,15 @@ class PgIdempotency
       text.start_with?('-') ? "-#{unsigned}" : unsigned
     end
 
+    # A number can fill a whole body, so this copies only enough digits to exceed DIGITS_MAX.
     def decimal_of(text)
       parts = PARTS.match(text)
-      all = "#{parts[:whole]}#{parts[:fraction]}"
-      first = all.index(/[1-9]/) or return Decimal.new('', 0)
-      point = parts[:whole].size - first + parts[:exponent].to_i
-      Decimal.new(all[first..all.rindex(/[1-9]/)], point)
+      dot = parts.end(:whole)
+      last = text.rindex(/[1-9]/, parts.end(:fraction) || dot) or return Decimal.new('', 0)
+      first = text.index(/[1-9]/)
+      digits = text[first..[last, first + DIGITS_MAX + 1].min].delete('.')
+      point = first < dot ? dot - first : dot - first + 1
+      Decimal.new(digits, point + "#{parts[:sign]}#{parts[:exponent]}".to_i)
     end
 
     # We round a long number ourselves, because String#to_f ignores late digits that can decide the

@@ -4,7 +4,7 @@ class PgIdempotency
     ALWAYS_IGNORED = %w[idempotency_key _csrf authenticity_token csrf_token csrfmiddlewaretoken]
                      .map { |name| [name] }.freeze
     BROWSER_ESCAPES = { '%22' => '"', '%0D' => "\r", '%0A' => "\n" }.freeze
-    NUMBERED = /\[[0-9]+\]\z/n
+    NUMBERED = /\[[0-9]++\]\z/n
 
     module_function
 

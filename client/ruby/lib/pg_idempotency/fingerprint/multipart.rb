@@ -1,6 +1,7 @@
 # Parses a multipart upload as a stream. We cannot use Rack's parser, because it loses repeated
 # field names and the escapes in file names.
 require 'openssl'
+require 'pg_idempotency/fingerprint/body_limits'
 require 'pg_idempotency/fingerprint/input'
 
 class PgIdempotency
@@ -29,15 +30,17 @@ class PgIdempotency
       found
     end
 
-    def initialize(stream, boundary)
+    def initialize(stream, boundary, limits = BodyLimits.new)
       @stream = stream
+      @limits = limits
       @delimiter = "\r\n--".b + boundary
       @buffer = "\r\n".b
       @text_size = 0
+      @header_size = 0
     end
 
     # Yields each part when it is read. Returns nil if the upload is not well-formed.
-    # Raises TooLarge if the text fields and the headers of the parts do not fit into memory.
+    # Raises BodyLimits::Exceeded if the text fields or the headers of the parts are too long.
     def parts
       return unless read_to_delimiter { |_preamble| nil }
 
@@ -90,6 +93,7 @@ class PgIdempotency
         count_text(position ? position - (head.size - piece.size) : piece.size)
         next unless position
 
+        count_headers(position)
         part = part_of(head[0, position]) or break false
         append(part, head[(position + EMPTY_LINE.size)..])
       end
@@ -103,7 +107,12 @@ class PgIdempotency
 
     def count_text(size)
       @text_size += size
-      raise TooLarge if @text_size > Input::MEMORY_MAX
+      @limits.check(:form_text, @text_size)
+    end
+
+    def count_headers(size)
+      @header_size += size
+      @limits.check(:part_headers, @header_size)
     end
 
     def part_of(head)
