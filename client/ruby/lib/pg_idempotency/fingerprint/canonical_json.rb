@@ -1,3 +1,5 @@
+# frozen_string_literal: true
+
 # Converts JSON to its canonical form (RFC 8785). We cannot use JSON.parse, because it accepts
 # comments, duplicate members and lone surrogates, and its versions differ in what they accept.
 require 'strscan'
