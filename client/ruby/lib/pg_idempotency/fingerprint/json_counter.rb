@@ -1,3 +1,5 @@
+# frozen_string_literal: true
+
 # Checks JSON against the BodyLimits by its brackets and quotes, without building any value.
 require 'strscan'
 
@@ -48,11 +50,8 @@ class PgIdempotency
     end
 
     def next_mark
-      loop do
-        nil while @scanner.skip(BETWEEN_MARKS)
-        mark = @scanner.get_byte
-        return mark unless mark == '"' && skip_rest_of_string
-      end
+      nil while @scanner.skip(BETWEEN_MARKS) || (@scanner.skip('"') && skip_rest_of_string)
+      @scanner.get_byte
     end
 
     def skip_rest_of_string
