@@ -61,7 +61,7 @@ NAMES = {
     "fastapi_routing.IS_SERVED": "_retired.IS_SERVED",
     "flask.START": "forms.START",
     "form_parts.PARAMETER": "_fingerprint.bodies.PARAMETER",
-    "form_parts.QUOTED": "_fingerprint.bodies.QUOTED",
+    "form_parts.QUOTED": "_retired.QUOTED",
     "forms.IN_MEMORY": "forms.START",
     "forms.Rewound": "_retired.Rewound",
     "installation.START": "installation.BEGIN",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 if TYPE_CHECKING:
@@ -11,6 +12,7 @@ if TYPE_CHECKING:
 
 WAIT_TIMEOUT = """
 SELECT extract(epoch FROM CAST({schema}.idempotency_setting('wait_timeout') AS interval))"""
+QUOTED = re.compile(rb'"((?:[^"\\]|\\["\\]|\\(?!["\\]))*)"')
 IS_SERVED = "pg_idempotency.is_served"
 IS_WRITTEN = """(
   pg_catalog.current_setting('track_counts') = 'off'

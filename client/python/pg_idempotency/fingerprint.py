@@ -11,9 +11,11 @@ from typing import BinaryIO, Iterable, Sequence
 
 from pg_idempotency import forms
 from pg_idempotency._fingerprint import bodies
-from pg_idempotency._fingerprint.bodies import Body, boundary_of
-from pg_idempotency._fingerprint.canonical_json import canonical
+from pg_idempotency._fingerprint.bodies import URLENCODED, Body, boundary_of, media_type_of
+from pg_idempotency._fingerprint.canonical_json import canonical, canonical_rows
 from pg_idempotency._fingerprint.form_parts import Field, File, Form, read_form, without_boundary
+from pg_idempotency._fingerprint.json_outline import may_be_json
+from pg_idempotency._fingerprint.limits import Limits
 
 IGNORED_IN_FORMS = (
     "/idempotency_key",
@@ -24,6 +26,7 @@ IGNORED_IN_FORMS = (
 )
 ESCAPES_OF_BROWSERS = {b"%22": b'"', b"%0D": b"\r", b"%0A": b"\n"}
 MAY_BEGIN_JSON = re.compile(rb'[ \t\n\r]*([\[{"tfn0-9]|-[0-9]|-?\Z)')
+SHORTEST_PART_HEADER = len("\r\nContent-Disposition:;name=")
 ENDS_WITH_INDEX = re.compile(rb"\[[0-9]+\]\Z")
 
 
@@ -33,6 +36,15 @@ class ParsedForm:
 
     texts: Sequence[tuple[str, str]]
     files: Sequence[tuple[str, str | None, str | None, BinaryIO]]
+
+    def check(self, content_type: str, limits: Limits) -> None:
+        """Raises TooLarge if even the shortest body with these parts is beyond a limit."""
+        names = [name for name, _ in self.texts] + [name for name, *_ in self.files]
+        if media_type_of(content_type) == URLENCODED:
+            limits.check_urlencoded(len(names), escapes=sum(name.count("[") for name in names))
+        else:
+            limits.check_headers(sum(SHORTEST_PART_HEADER + len(name or "") for name in names))
+        limits.check_text(sum(len(f"{name}{value}") for name, value in self.texts))
 
     def parts(self) -> Form:
         fields = [Field(_bytes_of(name), _bytes_of(value)) for name, value in self.texts]
@@ -58,10 +70,13 @@ class Request:
     form: ParsedForm | None = None  # for each upload, and in place of a body
     older_path: str | None = None  # if older versions saw another one
     content_encoding: str = ""
+    limits: Limits = Limits()
 
 
 def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[str, list[str]]:
     """Returns today's fingerprint, and the others that a stored key of this request can have."""
+    if request.form:
+        request.form.check(request.content_type, request.limits)
     older = older_fingerprints(request)
     if ignored_fields:
         older.append(fingerprint(request))  # for keys from before that rule
@@ -79,7 +94,7 @@ def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[st
 def fingerprint(request: Request, ignored_fields: Sequence[str] = ()) -> str:
     """Returns 64 hexadecimal digits for the body as it is, whatever its Content-Encoding.
 
-    Raises ValueError if an ignored field is no JSON Pointer, and TooLarge for such a form.
+    Raises ValueError if an ignored field is no JSON Pointer, and TooLarge for such a body.
     """
     return _digest(request, request.path, covered_body(request, ignored_fields))
 
@@ -89,21 +104,21 @@ def covered_body(request: Request, ignored_fields: Sequence[str] = ()) -> Iterab
     ignored = [steps_of(pointer) for pointer in ignored_fields]
     if request.body is None:
         return [_lines_of(request.form.parts(), ignored)] if request.form else []
-    document = _canonical(request.body, ignored)
+    document = _canonical(request.body, request.limits, ignored)
     if document is not None:
         return [document]
-    form = read_form(request.content_type, request.body)
+    form = read_form(request.content_type, request.body, request.limits)
     if form is not None:
         return [_lines_of(form, ignored)]
     boundary = boundary_of(request.content_type)
     return without_boundary(request.body, boundary) if boundary else request.body.pieces()
 
 
-def _canonical(body: Body, ignored: Sequence[Sequence[str]] = ()) -> bytes | None:
+def _canonical(body: Body, limits: Limits, ignored: Sequence[Sequence[str]] = ()) -> bytes | None:
     """Reads a body into memory only if it can be JSON, and is not too long."""
     if body.size > bodies.PARSED_MAX or not MAY_BEGIN_JSON.match(body.read_at(0, bodies.PIECE)):
         return None
-    return canonical(bytes(body), ignored)
+    return canonical(bytes(body), ignored) if may_be_json(body, limits) else None
 
 
 def older_fingerprints(request: Request) -> list[str]:
@@ -118,9 +133,9 @@ def older_fingerprints(request: Request) -> list[str]:
     covered: list[Iterable[bytes]] = []
     if request.form:
         parts = forms.parts_of(request.form.texts, request.form.files)
-        covered.append([canonical(parts) or parts])
+        covered.append([canonical_rows(parts) or parts] if parts else [])
     if request.body is not None:
-        document = _canonical(request.body)
+        document = _canonical(request.body, request.limits)
         covered.append(request.body.pieces() if document is None else [document])
     return [_digest(request, path, pieces) for pieces in covered]
 

@@ -11,7 +11,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import BinaryIO
 
 from pg_idempotency._fingerprint.bodies import MULTIPART, PARSED_MAX, URLENCODED, Body
-from pg_idempotency._fingerprint.form_parts import read_form, read_start_of_form
+from pg_idempotency._fingerprint.bodies import TooLarge, media_type_of
+from pg_idempotency._fingerprint.form_parts import BrokenUpload, check_fields, find_values
+from pg_idempotency._fingerprint.limits import Limits
 from pg_idempotency._old_paths import keep_old_names
 
 FIELD = "idempotency_key"
@@ -90,14 +92,48 @@ def may_be_own_field(values: Sequence[str]) -> bool:
     return any(values) and not any(is_key)
 
 
-def keys_in(content_type: str, start: bytes, is_whole: bool) -> list[str]:
+def keys_in(
+    content_type: str, start: bytes, is_whole: bool, limits: Limits = Limits()
+) -> list[str]:
     """Returns the values of the hidden field in the first bytes of a form."""
     if FIELD.encode() not in start:
         return []
-    if not is_whole or len(start) > PARSED_MAX:
-        return read_start_of_form(content_type, start[:PARSED_MAX]).values_of(FIELD)
-    form = read_form(content_type, Body(start))
-    return form.values_of(FIELD) if form else []
+    if len(start) > PARSED_MAX:
+        start, is_whole = start[:PARSED_MAX], False
+    if not is_whole and media_type_of(content_type) == URLENCODED:
+        start = start.rpartition(b"&")[0]
+    return keys_in_body(content_type, Body(start), limits, is_whole)
+
+
+def keys_in_body(content_type: str, body: Body, limits: Limits, is_whole: bool = True) -> list[str]:
+    """Returns the values of the hidden field, also for a form that is beyond the limits."""
+    keys: list[str] = []
+    try:
+        for value in find_values(FIELD.encode(), content_type, body):
+            if len(keys) <= limits.fields:
+                keys.append(value.decode("latin-1"))
+            elif value:  # the form has too many fields, so it only matters that it has a key
+                return [*keys, value.decode("latin-1")]
+    except BrokenUpload:
+        if is_whole:
+            return []
+    return keys
+
+
+def keys_beyond_limits(content_type: str, content: bytes, limits: Limits) -> list[str] | None:
+    """Returns the values of the hidden field, or None if the framework's parser should find them.
+
+    That parser keeps all fields, so we spare it a long form that is beyond the limits.
+    """
+    if not START < len(content) <= PARSED_MAX:
+        return None
+    try:
+        check_fields(content_type, Body(content), limits)
+    except TooLarge:
+        keys = keys_in_body(content_type, Body(content), limits)
+        if any(keys) or media_type_of(content_type) == URLENCODED:
+            return keys
+    return None  # a framework can also read some uploads that we take for broken
 
 
 def parts_of(

@@ -21,6 +21,7 @@ from pg_idempotency._fingerprint import bodies
 from pg_idempotency._fingerprint.bodies import MULTIPART, Body, check_length, limit_of
 from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency._fingerprint.form_parts import check_fields
+from pg_idempotency._fingerprint.limits import Limits
 from pg_idempotency._own_commits.streams import StreamStart
 from pg_idempotency.forms import FIELD, TYPES
 
@@ -84,13 +85,13 @@ def path_of(request: Request) -> bytes:
     return bytes(request.scope.get("raw_path") or request.url.path.encode())
 
 
-async def form_keys_of(request: Request) -> list[str]:
+async def form_keys_of(request: Request, limits: Limits = Limits()) -> list[str]:
     """Returns the values of the hidden field."""
     content_type = request.headers.get("Content-Type", "")
     if media_type_of(content_type) not in TYPES:
         return []
     start, is_whole = await _start_of(request)
-    return forms.keys_in(content_type, start, is_whole)
+    return forms.keys_in(content_type, start, is_whole, limits)
 
 
 def has_read_field(request: Request) -> bool:
@@ -99,14 +100,16 @@ def has_read_field(request: Request) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def described(request: Request, recording: Recording) -> AsyncIterator[fingerprint.Request]:
+async def described(
+    request: Request, recording: Recording, limits: Limits = Limits()
+) -> AsyncIterator[fingerprint.Request]:
     """Yields the request for the fingerprint. The files of an upload are open meanwhile."""
     body = recording.body
     content_type = request.headers.get("Content-Type", "")
     form = None
     if media_type_of(content_type) == MULTIPART:
-        if body.size > bodies.PARSED_MAX:
-            await run_in_threadpool(check_fields, content_type, body)
+        if body.size > min(limits.header_bytes, limits.text_bytes):
+            await run_in_threadpool(check_fields, content_type, body, limits)
         with contextlib.suppress(Exception):  # the endpoint gets that error, if it reads the form
             form = await recording.again().form()
     try:
@@ -118,6 +121,7 @@ async def described(request: Request, recording: Recording) -> AsyncIterator[fin
             body=body,
             form=None if form is None else _parsed(form.multi_items()),
             content_encoding=request.headers.get("Content-Encoding", ""),
+            limits=limits,
         )
     finally:
         if form is not None:

@@ -19,8 +19,9 @@ from pg_idempotency._adapters import private, wsgi_input
 from pg_idempotency._exchange.routes import wsgi_path_of
 from pg_idempotency._fingerprint import bodies, form_parts
 from pg_idempotency._fingerprint.bodies import MULTIPART, URLENCODED, Body
+from pg_idempotency._fingerprint.limits import Limits
 from pg_idempotency.fingerprint import ParsedForm, Request
-from pg_idempotency.forms import FIELD, TYPES
+from pg_idempotency.forms import FIELD, TYPES, keys_beyond_limits, keys_in_body
 
 IN_MEMORY = 5 * 2**19  # bytes, the default of DATA_UPLOAD_MAX_MEMORY_SIZE
 # Attributes of a request, for the bodies that we have read from it.
@@ -37,7 +38,7 @@ def header_of(request: HttpRequest, name: str) -> str | None:
     return value
 
 
-def form_keys_of(request: HttpRequest, has_header: bool) -> list[str]:
+def form_keys_of(request: HttpRequest, has_header: bool, limits: Limits = Limits()) -> list[str]:
     """Returns the values of the hidden field. Raises TooLarge only for a request with a key."""
     if request.content_type not in TYPES:
         return []
@@ -45,9 +46,10 @@ def form_keys_of(request: HttpRequest, has_header: bool) -> list[str]:
         _check_length(request)
     with contextlib.suppress(UnreadablePostError):  # the client has gone
         if _is_long_but_allowed(request):
-            return _keys_of_long_form(request, _limit_of(request) if has_header else sys.maxsize)
+            max_size = _limit_of(request) if has_header else sys.maxsize
+            return _keys_of_long_form(request, max_size, limits)
         if _may_have_field(request):
-            return list(_fields_of(request).getlist(FIELD))
+            return _keys_of_form(request, limits)
     return []
 
 
@@ -58,7 +60,7 @@ def has_unread_field(request: HttpRequest) -> bool:
 
 
 @contextlib.contextmanager
-def described(request: HttpRequest) -> Iterator[Request]:
+def described(request: HttpRequest, limits: Limits = Limits()) -> Iterator[Request]:
     """Yields the request for the fingerprint. Raises TooLarge, RequestDataTooBig or BadRequest."""
     request = private.django_plain_request(request)
     _check_length(request)
@@ -66,7 +68,8 @@ def described(request: HttpRequest) -> Iterator[Request]:
     body = _body_of(request)
     if body is not None:
         bodies.check_size(body.size, _limit_of(request))
-        form_parts.check_fields(_content_type_of(request), body)
+        if request.content_type == MULTIPART:
+            form_parts.check_fields(_content_type_of(request), body, limits)
     with _upload_of(request, body) as form:
         if body is not None and body.size == 0 and _is_chunked_on_wsgi(request):
             body = _keep(request, WSGI_INPUT, request.META["wsgi.input"].read, _limit_of(request))
@@ -82,6 +85,7 @@ def described(request: HttpRequest) -> Iterator[Request]:
             form=form,
             older_path=_path_in_meta(request),
             content_encoding=request.headers.get("Content-Encoding", ""),
+            limits=limits,
         )
 
 
@@ -196,12 +200,19 @@ def _body_of(request: HttpRequest) -> Body | None:
     return body
 
 
-def _keys_of_long_form(request: HttpRequest, limit: int) -> list[str]:
-    body = _keep(request, BODY, private.django_reader(request), limit)
+def _keys_of_long_form(request: HttpRequest, max_size: int, limits: Limits) -> list[str]:
+    body = _keep(request, BODY, private.django_reader(request), max_size)
     if not form_parts.contains(body, FIELD.encode()):
         return []
-    form = form_parts.read_form(_content_type_of(request), body)
-    return form.values_of(FIELD) if form else []
+    return keys_in_body(_content_type_of(request), body, limits)
+
+
+def _keys_of_form(request: HttpRequest, limits: Limits) -> list[str]:
+    keys = None
+    if not _has_parsed_form(request):
+        with contextlib.suppress(RawPostDataException, RequestDataTooBig):
+            keys = keys_beyond_limits(_content_type_of(request), request.body, limits)
+    return list(_fields_of(request).getlist(FIELD)) if keys is None else keys
 
 
 def _may_have_field(request: HttpRequest) -> bool:
@@ -272,7 +283,6 @@ def _parsed_copy(
 
 def _form_of(fields: QueryDict, files: MultiValueDict) -> ParsedForm:
     texts = _pairs_of(fields)
-    form_parts.check_size_of_fields(sum(len(value) for _, value in texts))
     return ParsedForm(
         texts, [(field, file.name, file.content_type, file) for field, file in _pairs_of(files)]
     )

@@ -24,6 +24,7 @@ from pg_idempotency._exchange.routes import Routes, Rules, wsgi_bytes_of, wsgi_p
 from pg_idempotency._fingerprint import bodies
 from pg_idempotency._fingerprint.bodies import MULTIPART, Body
 from pg_idempotency._fingerprint.form_parts import check_fields
+from pg_idempotency._fingerprint.limits import Limits
 from pg_idempotency.fingerprint import ParsedForm, Request
 from pg_idempotency.forms import FIELD, TYPES
 
@@ -37,7 +38,7 @@ def rules_of(routes: Routes, source: flask.Request) -> Rules:
     return routes.rules_of(source, source.method, wsgi_bytes_of(path), source.path)
 
 
-def early_form_keys() -> list[str]:
+def early_form_keys(limits: Limits) -> list[str]:
     """Returns the values of the hidden field. In a long form, it has to come before the files."""
     if request.mimetype not in TYPES:
         return []
@@ -47,10 +48,15 @@ def early_form_keys() -> list[str]:
     if content is None:
         content = _peek()
         if len(content) >= forms.START:
-            return forms.keys_in(request.headers["Content-Type"], content, is_whole=False)
+            return forms.keys_in(
+                request.headers["Content-Type"], content, is_whole=False, limits=limits
+            )
         request.environ[SHORT_FORM] = content
     if not FIELD_NAME.search(content):
         return []
+    keys = forms.keys_beyond_limits(request.headers["Content-Type"], content, limits)
+    if keys is not None:
+        return keys
     with parsed(Body(content)) as copy:
         return copy.form.getlist(FIELD)
 
@@ -59,7 +65,7 @@ def has_read_form() -> bool:
     return "form" in private.flask_attributes(request)
 
 
-def keep_body() -> Body:
+def keep_body(limits: Limits) -> Body:
     """Reads the body, so that each attempt can read it again. Raises TooLarge."""
     content_type = request.headers.get("Content-Type", "")
     bodies.check_length(content_type, request.headers.get("Content-Length"))
@@ -72,7 +78,7 @@ def keep_body() -> Body:
     if wsgi_input.has_broken_off(request.environ):
         raise ClientDisconnected(wsgi_input.BROKEN_OFF)
     if bodies.media_type_of(content_type) in TYPES:
-        check_fields(content_type, body)
+        check_fields(content_type, body, limits)
     set_input(body.open())
     return body
 
@@ -101,7 +107,7 @@ def parsed(body: Body) -> Iterator[flask.Request]:
         flask.Request.close(copy)  # its attribute close belongs to the original
 
 
-def described(source: flask.Request, body: Body, has_header: bool) -> Request:
+def described(source: flask.Request, body: Body, has_header: bool, limits: Limits) -> Request:
     """Returns the request for the fingerprint. If somebody has read a form, its bytes are gone."""
     is_gone = body.size == 0 and bool(source.form or source.files)
     # Version 1.3 had only the parts of a long form with the hidden field, and must replay our keys.
@@ -122,6 +128,7 @@ def described(source: flask.Request, body: Body, has_header: bool) -> Request:
         body=None if is_gone else body,
         form=form,
         content_encoding=source.headers.get("Content-Encoding", ""),
+        limits=limits,
     )
 
 

@@ -26,7 +26,7 @@ URLENCODED = "application/x-www-form-urlencoded"
 MULTIPART = "multipart/form-data"
 BLANKS = b" \t"
 PARAMETER = re.compile(rb";([^;=]*)=[ \t]*([^;]*)")
-QUOTED = re.compile(rb'"((?:[^"\\]|\\["\\]|\\(?!["\\]))*)"')
+USED_PARAMETERS = (b"boundary", b"name", b"filename", b"filename*")
 
 
 class TooLarge(Exception):
@@ -128,15 +128,20 @@ def boundary_of(content_type: str) -> bytes:
 def parameters_of(header: bytes) -> dict[bytes, bytes]:
     """The first one of a name counts. A quote that does not end stops the search."""
     parameters: dict[bytes, bytes] = {}
+    # A pattern for a quoted value would need over 100 bytes of memory for each byte that it reads.
+    without_escapes = header.replace(rb"\\", b"__").replace(rb"\"", b"__")
     position = 0
     while start := PARAMETER.search(header, position):
         value, position = start[2].strip(BLANKS), start.end()
         if value.startswith(b'"'):
-            quoted = QUOTED.match(header, start.start(2))
-            if quoted is None:
+            end = without_escapes.find(b'"', start.start(2) + 1)
+            if end < 0:
                 break
-            value, position = re.sub(rb'\\(["\\])', rb"\1", quoted[1]), quoted.end()
-        parameters.setdefault(start[1].strip(BLANKS).lower(), value)
+            value = header[start.start(2) + 1 : end].replace(rb"\"", b'"').replace(rb"\\", b"\\")
+            position = end + 1
+        name = start[1].strip(BLANKS).lower()
+        if name in USED_PARAMETERS:
+            parameters.setdefault(name, value)
     return parameters
 
 

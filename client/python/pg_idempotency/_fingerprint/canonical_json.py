@@ -32,6 +32,22 @@ def canonical(document: bytes, ignored: Sequence[Sequence[str]] = ()) -> bytes |
     return _write(value) if ignored else text
 
 
+def canonical_rows(document: bytes) -> bytes | None:
+    """Like canonical(), for valid JSON that is an array of arrays, but in much less memory.
+
+    After one emoji, Python needs four bytes for each character of a text, so 24 for an escape. We
+    avoid that by passing the UTF-8 of each string through ENCODER as Latin-1.
+    """
+    rows = json.loads(document)
+    if not all(item is None or isinstance(item, str) for row in rows for item in row):
+        return canonical(document)
+    try:
+        rows = [[item and item.encode().decode("latin-1") for item in row] for row in rows]
+    except UnicodeEncodeError:  # a lone surrogate
+        return None
+    return ENCODER.encode(rows).encode("latin-1")
+
+
 def _is_plain(document: bytes) -> bool:
     """Whether we can spare the calls into Python that DECODER makes for each integer and object.
 

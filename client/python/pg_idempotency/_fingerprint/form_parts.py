@@ -5,12 +5,18 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import itertools
+import re
+import sys
 from typing import Iterable, Iterator, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from pg_idempotency._fingerprint import bodies
-from pg_idempotency._fingerprint.bodies import BLANKS, MULTIPART, URLENCODED, Body, TooLarge
+from pg_idempotency._fingerprint.bodies import BLANKS, MULTIPART, URLENCODED, Body
 from pg_idempotency._fingerprint.bodies import boundary_of, media_type_of, parameters_of
+from pg_idempotency._fingerprint.limits import Limits
+
+ALL_BUT_FORM_MARKS = bytes(byte for byte in range(256) if byte not in b"&%+[")
+DISPOSITION = re.compile(rb"\r\n[ \t]*content-disposition[ \t]*(?::|(?=\r\n)|\Z)", re.IGNORECASE)
 
 
 class Field(NamedTuple):
@@ -65,45 +71,50 @@ class Splitter:
         yield from self._pieces
 
 
-def check_fields(content_type: str, body: Body) -> None:
-    """Raises TooLarge before a framework reads such fields into memory."""
-    if body.size > bodies.PARSED_MAX:
-        read_form(content_type, body)
+def check_fields(content_type: str, body: Body, limits: Limits = Limits()) -> None:
+    """Raises TooLarge before a parser reads such a form into memory."""
+    if media_type_of(content_type) == URLENCODED:
+        marks = separators = 0
+        for piece in body.pieces():
+            found = piece.translate(None, ALL_BUT_FORM_MARKS)
+            marks += len(found)
+            separators += found.count(b"&")
+        limits.check_urlencoded(fields=separators + 1, escapes=marks - separators)
+        limits.check_text(body.size)
+    elif body.size > min(limits.header_bytes, limits.text_bytes):
+        with contextlib.suppress(BrokenUpload):
+            for _ in Upload(limits, hashes_files=False).parts(content_type, body):
+                pass
 
 
-def check_size_of_fields(size: int) -> None:
-    if size > bodies.PARSED_MAX:
-        raise TooLarge(
-            f"The text fields of a form with a key can have at most {bodies.PARSED_MAX} bytes. "
-            "Send long content as a file."
-        )
-
-
-def read_form(content_type: str, body: Body) -> Form | None:
+def read_form(content_type: str, body: Body, limits: Limits = Limits()) -> Form | None:
     """Returns None if the body is not a form, or is a broken upload. Raises TooLarge."""
-    media_type = media_type_of(content_type)
-    if media_type == URLENCODED:
-        check_size_of_fields(body.size)
+    if media_type_of(content_type) == URLENCODED:
+        check_fields(content_type, body, limits)
         return Form([_field_of(pair) for pair in bytes(body).split(b"&") if pair], [])
-    boundary = boundary_of(content_type)
-    if media_type != MULTIPART or not boundary:
-        return None
-    upload = Upload()
     try:
-        upload.read(body, boundary)
+        parts = list(Upload(limits).parts(content_type, body))
     except BrokenUpload:
         return None
-    return upload.form
+    fields = [part for part in parts if isinstance(part, Field)]
+    return Form(fields, [part for part in parts if isinstance(part, File)])
 
 
-def read_start_of_form(content_type: str, start: bytes) -> Form:
-    """Returns the parts that are complete in the first bytes of a form."""
+def find_values(name: bytes, content_type: str, body: Body) -> Iterator[bytes]:
+    """Yields the values of one field. Raises BrokenUpload, and TooLarge above PARSED_MAX of text.
+
+    It keeps no other field, so it needs none of the limits of max_body_values.
+    """
+    widest = Limits(sys.maxsize)
     if media_type_of(content_type) == URLENCODED:
-        return read_form(content_type, Body(start.rpartition(b"&")[0])) or Form([], [])
-    upload = Upload()
-    with contextlib.suppress(BrokenUpload):
-        upload.read(Body(start), boundary_of(content_type))
-    return upload.form
+        widest.check_text(body.size)
+        spellings = b"".join(rb"(?:\x%02x|%%(?i:%02x))" % (byte, byte) for byte in name)
+        for pair in re.finditer(b"&(%b(?:=[^&]*)?)(?![^&])" % spellings, b"&" + bytes(body)):
+            yield _field_of(pair[1]).value
+        return
+    for part in Upload(widest, hashes_files=False).parts(content_type, body):
+        if isinstance(part, Field) and part.name == name:
+            yield part.value
 
 
 def contains(body: Body, text: bytes) -> bool:
@@ -115,26 +126,43 @@ def contains(body: Body, text: bytes) -> bool:
 
 def without_boundary(body: Body, boundary: bytes) -> Iterator[bytes]:
     """Yields the body with -- in place of each --BOUNDARY."""
-    splitter = Splitter(body.pieces(), b"--" + boundary)
-    yield from splitter.section()
-    while splitter.has_more:
-        yield b"--"
-        yield from splitter.section()
+    delimiter, kept = b"--" + boundary, b""
+    for piece in body.pieces():
+        *sections, last = (kept + piece).split(delimiter)
+        yield b"--".join([*sections, last[: -len(delimiter)]])
+        kept = last[-len(delimiter) :]  # a delimiter may begin there
+    yield kept
 
 
 def _field_of(pair: bytes) -> Field:
     name, _, value = pair.replace(b"+", b" ").partition(b"=")
-    return Field(unquote_to_bytes(name), unquote_to_bytes(value))
+    return Field(_unquoted(name), _unquoted(value))
+
+
+def _unquoted(text: bytes) -> bytes:
+    """Works in pieces, because unquote_to_bytes() needs 200 bytes of memory for each escape."""
+    if b"%" not in text:
+        return text
+    pieces, start = [], 0
+    while (end := text.find(b"%", start + bodies.PIECE)) >= 0:
+        pieces.append(unquote_to_bytes(text[start:end]))
+        start = end
+    return b"".join(pieces) + unquote_to_bytes(text[start:])
 
 
 class Upload:
-    """Reads multipart/form-data. It keeps the text fields, and only the hash of each file."""
+    """Reads multipart/form-data. It yields the text fields, and at most the hash of each file."""
 
-    def __init__(self) -> None:
-        self.form = Form([], [])
+    def __init__(self, limits: Limits, hashes_files: bool = True) -> None:
+        self._limits = limits
+        self._hashes_files = hashes_files
         self._held = 0  # bytes of text fields and of the headers of parts
+        self._header_bytes = 0
 
-    def read(self, body: Body, boundary: bytes) -> None:
+    def parts(self, content_type: str, body: Body) -> Iterator[Field | File]:
+        boundary = boundary_of(content_type)
+        if media_type_of(content_type) != MULTIPART or not boundary:
+            raise BrokenUpload
         parts = Splitter(itertools.chain([b"\r\n"], body.pieces()), b"\r\n--" + boundary)
         for _ in parts.section():
             pass  # the preamble
@@ -146,23 +174,27 @@ class Upload:
             part = self._read_part(itertools.chain([start], section))
             if not parts.has_more:
                 break
-            if isinstance(part, File):
-                self.form.files.append(part)
-            elif part is not None:
-                self.form.fields.append(part)
+            if part is not None:
+                yield part
         raise BrokenUpload
 
     def _read_part(self, pieces: Iterator[bytes]) -> Field | File | None:
         """Returns None for a file input that was left empty."""
         splitter = Splitter(pieces, b"\r\n\r\n")
-        disposition = _disposition_in(self._hold(splitter.section()))
-        if not splitter.has_more or b"name" not in disposition:
+        head = self._hold(splitter.section())
+        if not splitter.has_more:
+            raise BrokenUpload
+        self._header_bytes += len(head)
+        self._limits.check_headers(self._header_bytes)
+        disposition = _disposition_in(head)
+        if b"name" not in disposition:
             raise BrokenUpload
         name, file_name = disposition[b"name"], _file_name_in(disposition)
         if file_name:
             digest = hashlib.sha256()
             for piece in splitter.rest():
-                digest.update(piece)
+                if self._hashes_files:
+                    digest.update(piece)
             return File(name, file_name, digest.hexdigest())
         content = self._hold(splitter.rest())
         return None if file_name == b"" and not content else Field(name, content)
@@ -171,7 +203,7 @@ class Upload:
         held = []
         for piece in pieces:
             self._held += len(piece)
-            check_size_of_fields(self._held)
+            self._limits.check_text(self._held)
             held.append(piece)
         return b"".join(held)
 
@@ -187,14 +219,10 @@ def _at_least(size: int, pieces: Iterator[bytes]) -> bytes:
 
 
 def _disposition_in(head: bytes) -> dict[bytes, bytes]:
-    after_delimiter, *lines = head.split(b"\r\n")
-    if after_delimiter.strip(BLANKS):
+    name = DISPOSITION.search(head)
+    if name is None or not head.lstrip(BLANKS).startswith(b"\r\n"):
         return {}
-    for line in lines:
-        name, _, value = line.partition(b":")
-        if name.strip(BLANKS).lower() == b"content-disposition":
-            return parameters_of(value)
-    return {}
+    return parameters_of(head[name.end() :].partition(b"\r\n")[0])
 
 
 def _file_name_in(disposition: dict[bytes, bytes]) -> bytes | None:
@@ -202,4 +230,4 @@ def _file_name_in(disposition: dict[bytes, bytes]) -> bytes | None:
     if extended is None:
         return disposition.get(b"filename")
     has_charset = extended.count(b"'") >= 2
-    return unquote_to_bytes(extended.split(b"'", 2)[2] if has_charset else extended)
+    return _unquoted(extended.split(b"'", 2)[2] if has_charset else extended)

@@ -26,6 +26,7 @@ RULES = {
 ANY_ROUTES = ("any/own", "any/plain", "any/steps")
 ANY_OPTIONS = {
     "key_format": "text",
+    "max_body_values": 3000,
     "atomic": False,
     "routes": {"/any/own": {"temporary_statuses": [500]}, "/any/plain": {"atomic": True}},
 }
