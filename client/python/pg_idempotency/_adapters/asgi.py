@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
-from typing import Any, AsyncIterator, ContextManager
+from typing import Any, AsyncIterator, Awaitable, Callable, ContextManager
 
+from anyio.lowlevel import checkpoint
 from starlette.background import BackgroundTask, BackgroundTasks
 from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import UploadFile
@@ -33,9 +34,23 @@ class Recording:
         self.body = Body(limit=limit_of(request.headers.get("Content-Type", "")))
         self._request = request
         self._receive_later = request.receive  # for the messages after the body
+        self._is_complete = False
+        self.error: Exception | None = None
 
     async def read(self) -> None:
-        """Call this once. Raises TooLarge."""
+        """Raises TooLarge. Each call repeats an error, because a dependency may have caught it."""
+        if self.error is not None:
+            raise self.error
+        if self._is_complete:
+            return
+        try:
+            await self._read()
+        except Exception as error:
+            self.error = error
+            raise
+        self._is_complete = True
+
+    async def _read(self) -> None:
         request = self._request
         check_length(request.headers.get("Content-Type", ""), request.headers.get("Content-Length"))
         if type(request).body is not Request.body:  # such as a subclass that decompresses it
@@ -59,6 +74,28 @@ class Recording:
             return {"type": "http.request", "body": piece, "more_body": has_more}
 
         return Request(self._request.scope, receive)
+
+
+def recorded_on_demand(request: Request, record: Callable[[], Awaitable[Recording]]) -> Request:
+    """The same request, which calls record() only when somebody reads its body."""
+    copy: Request | None = None
+
+    async def receive() -> Message:
+        nonlocal copy
+        if copy is None:
+            await checkpoint()  # is_disconnected() cancels its call, and must not begin a recording
+            copy = (await record()).again()
+        return await copy.receive()
+
+    return Request(request.scope, receive)
+
+
+def has_short_body(request: Request) -> bool:
+    """Whether its Content-Length says that its recording needs no file."""
+    try:
+        return int(request.headers["Content-Length"]) <= bodies.IN_MEMORY
+    except (KeyError, ValueError):
+        return False
 
 
 def tasks_inside_of(context: ContextManager[object], background: BackgroundTask) -> BackgroundTasks:

@@ -1,0 +1,84 @@
+"""With principal=Depends(...), an upload is read only for a user, or if the dependency asks."""
+import asyncio
+import contextlib
+from typing import Any, AsyncIterator, Callable
+
+import anyio
+import pytest
+from database import new_key
+from fastapi import Depends, HTTPException, Request
+
+from pg_idempotency._fingerprint import bodies
+
+PIECE = b"x" * 2**20
+SIZE = 3 * len(PIECE)
+Start = Callable[..., Any]
+
+
+@pytest.fixture(params=["fastapi", "fastapi-async"])
+def kind(request: Any) -> str:
+    return request.param
+
+
+async def size_of(request: Request) -> int:
+    return sum([len(piece) async for piece in request.stream()])
+
+
+async def stranger(request: Request) -> None:
+    assert not await request.is_disconnected()
+    raise HTTPException(401)
+
+
+async def signer(request: Request) -> str:
+    with contextlib.suppress(Exception):
+        if await size_of(request) == SIZE:
+            return "signer of the whole body"
+    raise HTTPException(401)
+
+
+async def upload(service: Any, key: str, pieces: "AsyncIterator[bytes] | None" = None) -> Any:
+    async def counted() -> AsyncIterator[bytes]:
+        for _ in range(3):
+            service.sent += len(PIECE)
+            yield PIECE
+
+    service.sent = 0
+    return await service.call("POST", "/files", {"Idempotency-Key": key}, pieces or counted())
+
+
+def test_stranger_is_refused_before_the_upload(start: Start, kind: str) -> None:
+    service = start(kind, principal=Depends(stranger), guest=lambda request: None)
+
+    @service.app.post("/files")
+    def refuse() -> None:
+        raise HTTPException(401)
+
+    status, _, _ = service.wait_for(upload(service, new_key()))
+    assert (status, service.sent) == (401, 0)
+
+
+@pytest.mark.parametrize("principal", [signer, stranger])
+def test_principal_and_guest_can_read_the_stream(start: Start, kind: str, principal: Any) -> None:
+    service, key = start(kind, principal=Depends(principal), guest=signer), new_key()
+    service.app.post("/files")(size_of)
+    assert service.wait_for(upload(service, key))[2] == b"%d" % SIZE
+    assert ("idempotent-replay", "true") in service.wait_for(upload(service, key))[1]
+
+
+def test_dependency_cannot_hide_a_413(start: Start, kind: str, monkeypatch: Any) -> None:
+    monkeypatch.setattr(bodies, "BODY_MAX", SIZE - 1)
+    service = start(kind, principal=Depends(signer))
+    service.app.post("/files")(size_of)
+    assert service.wait_for(upload(service, new_key()))[0] == 413
+
+
+def test_stalled_upload_keeps_nobody_waiting(start: Start) -> None:
+    service = start("fastapi", principal=Depends(signer))
+    service.app.post("/files")(size_of)
+
+    async def after_another_upload() -> AsyncIterator[bytes]:
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 1
+        assert (await asyncio.create_task(upload(service, new_key())))[0] == 200
+        yield PIECE * 3
+
+    assert service.wait_for(upload(service, new_key(), after_another_upload()))[0] == 200
