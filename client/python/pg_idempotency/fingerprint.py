@@ -44,7 +44,7 @@ class ParsedForm:
             limits.check_urlencoded(len(names), escapes=sum(name.count("[") for name in names))
         else:
             limits.check_headers(sum(SHORTEST_PART_HEADER + len(name or "") for name in names))
-        limits.check_text(sum(len(f"{name}{value}") for name, value in self.texts))
+        limits.check_text(sum(len(str(value)) for _, value in self.texts))
 
     def parts(self) -> Form:
         fields = [Field(_bytes_of(name), _bytes_of(value)) for name, value in self.texts]

@@ -16,7 +16,7 @@ from pg_idempotency._fingerprint.limits import BeyondLimit, Limits
 
 SPACE = b" \t\n\r"
 IN_NUMBERS_AND_LITERALS = SPACE + b"0123456789+-.eE" + b"true false null"
-ESCAPED_MARK = re.compile(rb'\\[][{},:"\\]')
+ESCAPED_MARK = re.compile(rb"\\[][{},:]")
 ALL_BUT_MARKS = bytes(byte for byte in range(256) if byte not in b'[]{},:"')
 CLOSER = b"\xff"  # -1 as a signed byte
 CHANGES_OF_DEPTH = bytes.maketrans(b"[{,:]}", b"\1\1\0\0" + CLOSER * 2)
@@ -90,7 +90,8 @@ def _without_escaped_marks(body: Body) -> Iterator[bytes]:
     open_escape = b""
     for piece in body.pieces():
         if open_escape or b"\\" in piece:
-            piece = ESCAPED_MARK.sub(b"_", open_escape + piece)
+            piece = (open_escape + piece).replace(rb"\\", b"__").replace(rb"\"", b"__")
+            piece = ESCAPED_MARK.sub(b"__", piece)  # slower, but valid JSON has none of these
             open_escape = b"\\" if piece.endswith(b"\\") else b""
         yield piece
 
