@@ -2,6 +2,7 @@
 import contextlib
 import contextvars
 import json
+import os
 import sys
 import threading
 import time
@@ -26,7 +27,7 @@ RULES = {
 ANY_ROUTES = ("any/own", "any/plain", "any/steps")
 ANY_OPTIONS = {
     "key_format": "text",
-    "max_body_values": 3000,
+    "max_body_values": int(os.environ.get("MAX_BODY_VALUES", 3000)),
     "atomic": False,
     "routes": {"/any/own": {"temporary_statuses": [500]}, "/any/plain": {"atomic": True}},
 }
