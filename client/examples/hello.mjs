@@ -14,7 +14,7 @@ const app = express().use(express.json(), authenticate);
 app.use(protect(pool, {
   principal: (req) => req.user?.id,
   keyFormat: 'text', // accept any key
-  maxBodyValues: 300_000, // larger bodies get a 413
+  maxBodyValues: 300_000, // limits what we parse
   atomic: false, // handlers keep their own commits
   routes: { 'POST /orders': { atomic: true } }, // this one commits with its key
 }));

@@ -319,10 +319,9 @@ async function fingerprintsWith(request, body, ignoredFields) {
       : hashOfStream({ ...target, covered });
   };
   const all = [await without(ignoredFields)];
-  const hasRule = ignoredFields.length > 0;
-  if (hasParts(request) || request.originalUrl.endsWith('?') || hasRule)
+  if (hasParts(request) || request.originalUrl.endsWith('?'))
     all.push(...(await olderFingerprintsOf(request, body)));
-  if (hasRule) all.push(await without([])); // the key may be older than the rule
+  if (ignoredFields.length > 0) all.push(await without([])); // the key may be older than the rule
   return all;
 }
 

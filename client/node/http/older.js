@@ -11,10 +11,13 @@ const {
   isFileOfFastify,
   jsonOf,
 } = require('./parsed.js');
-const { Spool } = require('./spool.js');
+const { CHUNK_SIZE, Spool } = require('./spool.js');
 const { isLarge, largeUploadOf } = require('./upload.js');
 
 /** @typedef {import('./messages.js').Request} Request */
+
+const MULTIPART = /^multipart\//i;
+const SLICE = /.{1,10000}/gsu; // it never ends inside a surrogate pair
 
 /** @param {any} file */
 async function describeFile(file) {
@@ -71,12 +74,13 @@ function responseWith(sent, large, contentType) {
 /**
  * @param {Buffer | Spool} sent the body that keyed() has read
  * @param {string} contentType
+ * @returns {Promise<string[][] | undefined>} nothing if version 1.2 has refused it
  */
-async function webUploads(sent, contentType) {
+async function partsOfWebUpload(sent, contentType) {
   const large = await largeUploadOf(sent, contentType);
   const response = responseWith(sent, large, contentType);
   const form = await response?.formData().catch(() => undefined);
-  if (!form) return []; // version 1.2 has refused it
+  if (!form) return undefined;
   const parts = [];
   for (const [name, value] of form) {
     if (typeof value === 'string') {
@@ -88,7 +92,30 @@ async function webUploads(sent, contentType) {
       parts.push([name, value.name, value.type, hash.digest('hex')]);
     }
   }
-  return [JSON.stringify(parts)];
+  return parts;
+}
+
+/**
+ * Their canonical JSON. It comes in slices, because escapes can make a text six times as long.
+ * @param {string[][]} parts
+ */
+async function* jsonOfParts(parts) {
+  let json = '[';
+  for (const [number, part] of parts.entries()) {
+    json += number === 0 ? '[' : ',[';
+    for (const [index, text] of part.entries()) {
+      json += index === 0 ? '"' : ',"';
+      for (const [slice] of text.matchAll(SLICE)) {
+        json += JSON.stringify(slice).slice(1, -1);
+        if (json.length < CHUNK_SIZE) continue;
+        yield Buffer.from(json);
+        json = '';
+      }
+      json += '"';
+    }
+    json += ']';
+  }
+  yield Buffer.from(`${json}]`);
 }
 
 /**
@@ -97,12 +124,8 @@ async function webUploads(sent, contentType) {
  * @returns {Promise<(string | Buffer)[]>}
  */
 async function olderBodiesOf(request, sent) {
-  const contentType = request.headers['content-type'] ?? '';
-  const isMultipart = /^multipart\//i.test(contentType);
-  if (sent instanceof Spool) return webUploads(sent, contentType);
-  if (Buffer.isBuffer(sent))
-    return isMultipart && request.isWeb ? webUploads(sent, contentType) : [sent];
-  if (isMultipart) return parsedUploads(request);
+  if (Buffer.isBuffer(sent)) return [sent];
+  if (MULTIPART.test(request.headers['content-type'] ?? '')) return parsedUploads(request);
   return [typeof sent === 'string' ? sent : jsonOf(sent)];
 }
 
@@ -114,8 +137,14 @@ async function olderFingerprintsOf(request, sent) {
   const { method, originalUrl } = request;
   const [path, rest] = splitOnce(originalUrl, '?');
   const query = path === originalUrl ? undefined : rest;
-  if (sent instanceof Spool && !boundaryOf(request.headers['content-type'] ?? ''))
+  const contentType = request.headers['content-type'] ?? '';
+  if (sent instanceof Spool && !boundaryOf(contentType))
     return [await hashOfStream({ method, path, query, covered: sent.chunks() })];
+  const isWebUpload = Buffer.isBuffer(sent) && request.isWeb && MULTIPART.test(contentType);
+  if (sent instanceof Spool || isWebUpload) {
+    const parts = await partsOfWebUpload(sent, contentType);
+    return parts ? [await hashOfStream({ method, path, query, covered: jsonOfParts(parts) })] : [];
+  }
   const bodies = await olderBodiesOf(request, sent);
   return bodies
     .map((body) => (Buffer.isBuffer(body) ? body : Buffer.from(body)))

@@ -234,13 +234,14 @@ class RequestBody {
 
   /** Looks at the first 64 MB. An upload without a key may be too large for the memory. */
   async #mayHaveField() {
+    const sought = isUrlEncoded(this.#contentType) ? `${FIELD}=` : FIELD;
     let tail = '';
     let size = 0;
     try {
       for await (const chunk of peekAt(this.#request)) {
         const text = tail + Buffer.from(chunk).toString('latin1');
-        if (text.includes(FIELD)) return true;
-        tail = text.slice(-FIELD.length);
+        if (text.includes(sought)) return true;
+        tail = text.slice(-sought.length);
         size += chunk.length;
         if (size > BODY_MAX) break;
       }

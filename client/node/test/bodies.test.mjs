@@ -327,3 +327,18 @@ for (const kind of ['upload', 'response']) {
     assert.equal(stdout, kind === 'upload' ? `201 ${400 * MB}\n` : '500 500 500\n');
   });
 }
+
+test('keyed(): the long fields of an upload have the fingerprint of version 1.2 too', async () => {
+  const [form, value] = [new FormData(), 'a😀\x01"'.repeat(400_000)];
+  form.append('long', value);
+  form.append('empty', '');
+  const POST = made.keyed(assert.fail);
+  const key = await storeKeyFor(JSON.stringify([...form]));
+  assert.equal(outcomeOf(await POST(webRequest(post(key, form)))), 'replay');
+});
+
+test('keyed(): a form beyond the limits passes if only its text mentions the hidden field', async () => {
+  const form = new URLSearchParams({ text: `idempotency_key=1${' '.repeat(3_000_001)}` });
+  const POST = made.keyed(async () => new Response('', { status: 201 }));
+  assert.equal((await POST(webRequest(post(undefined, form)))).status, 201);
+});
