@@ -6,7 +6,7 @@ from typing import Any, AsyncIterator, Callable
 import anyio
 import pytest
 from database import new_key
-from fastapi import Depends, HTTPException, Request
+from fastapi import Depends, HTTPException, Request, Response
 
 from pg_idempotency._fingerprint import bodies
 
@@ -82,3 +82,36 @@ def test_stalled_upload_keeps_nobody_waiting(start: Start) -> None:
         yield PIECE * 3
 
     assert service.wait_for(upload(service, new_key(), after_another_upload()))[0] == 200
+
+
+def test_dependency_holds_nothing_during_the_upload(start: Start, kind: str) -> None:
+    held: "list[str]" = []
+
+    async def connection() -> AsyncIterator[None]:
+        held.append("connection")
+        try:
+            yield
+        finally:
+            held.pop()
+
+    async def principal(request: Request, _: None = Depends(connection)) -> str:
+        return await signer(request)
+
+    async def pieces() -> AsyncIterator[bytes]:
+        assert not held
+        yield PIECE * 3
+
+    service = start(kind, principal=Depends(principal))
+    service.app.post("/files")(size_of)
+    assert service.wait_for(upload(service, new_key(), pieces()))[0] == 200
+
+
+def test_handler_of_the_refusal_can_read_the_stream(start: Start, kind: str) -> None:
+    service = start(kind, principal=Depends(stranger), guest=signer)
+    service.app.post("/files")(size_of)
+
+    @service.app.exception_handler(401)
+    async def refuse(request: Request, error: Exception) -> Response:
+        return Response(str(await size_of(request)), 401)
+
+    assert service.wait_for(upload(service, new_key()))[2] == b"%d" % SIZE
