@@ -100,7 +100,7 @@ test_package() {
   test_that 'the fingerprints of random documents' tests/faults/fuzz/differential.py -- \
     go -C client/go test -race -vet=off -count=1 .
 
-  for label in new pgxpool net-http chi echo gin wrap-server options sql atomic in-tx pgx sqlc gorm; do
+  for label in new pgxpool net-http chi echo gin wrap-server options sql atomic in-tx pgx sqlc gorm serializable; do
     test_that "the README's lines go-$label" is_in_a_program "go-$label"
   done
   test_that 'the tests with frameworks and a database' test_behaviour

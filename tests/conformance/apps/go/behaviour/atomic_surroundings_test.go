@@ -5,8 +5,11 @@ package behaviour
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"net/http"
+	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +19,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/lib/pq"
+	"gorm.io/driver/postgres"
+	"gorm.io/gorm"
 
 	"pg-idempotency/idempotency"
 )
@@ -80,6 +86,82 @@ func TestPoolForKeysCanHaveTheHookOfTheApplication(t *testing.T) {
 	for _, isReplay := range []bool{false, true} {
 		got := s.post("/", s.key, "", "Tenant", "pg_monitor") // that role may not use a key
 		expect(t, "response", []any{got.status, got.isReplay}, []any{201, isReplay})
+	}
+}
+
+func TestLogNamesTheRoleThatAHookChooses(t *testing.T) {
+	db := idempotency.Pgx(poolForTenants(t, "role").Begin)
+	s := newShop(t, withRules(idempotency.Rules{Atomic: db})).serveTenants(created)
+	must(s.keys.Exec(`CREATE ROLE "Tenant A"`))
+	expect(t, "status", s.post("/", s.key, "", "Tenant", "Tenant A").status, 500)
+	grant := regexp.MustCompile(`GRANT .*?;`).FindString(strings.Join(s.log.with(""), ""))
+	must(s.keys.Exec(grant))
+	expect(t, grant, s.post("/", s.key, "", "Tenant", "Tenant A").status, 201)
+}
+
+// A plainConnector hides a connection's optional methods, so database/sql prepares each statement.
+type plainConnector struct{ driver.Connector }
+
+func (c plainConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	connection, err := c.Connector.Connect(ctx)
+	return struct{ driver.Conn }{connection}, err
+}
+
+func TestManyCallsWorkBehindAWrappedDriver(t *testing.T) {
+	pool := sql.OpenDB(plainConnector{must(pq.NewConnector("dbname=shop sslmode=disable"))})
+	defer pool.Close()
+	db := idempotency.SQL(pool, nil)
+	s := newShop(t, withRules(idempotency.Rules{Atomic: db}))
+	s.serveOrders("http", func(r *http.Request, sku string) error {
+		insert := func(tx *sql.Tx) error {
+			_, err := tx.Exec(insertOrder, sku)
+			return err
+		}
+		return errors.Join(db.InTx(r, insert), db.InTx(r, insert), db.InTx(r, insert))
+	})
+	s.expectOrders(s.post("/", s.key, ""), 201, 3)
+}
+
+func TestGormSellsASeatToOneOfTwoBuyers(t *testing.T) {
+	orm := must(gorm.Open(postgres.New(postgres.Config{Conn: new(wire).openPgx(t)})))
+	pool := new(wire).openPgx(t)
+	db := idempotency.SQL(pool, &sql.TxOptions{Isolation: sql.LevelSerializable})
+	for _, key := range []string{"", "seat"} {
+		var looking, buyers sync.WaitGroup
+		looking.Add(2)
+		s := newShop(t, withRules(idempotency.Rules{Atomic: db}))
+		sell := func(session *gorm.DB) error {
+			var sold int64
+			err := session.Model(&Order{}).Where("sku = ?", s.key).Count(&sold).Error
+			looking.Done()
+			looking.Wait()
+			if err != nil || sold > 0 {
+				return errors.Join(err, errors.New("no seat"))
+			}
+			return session.Create(&Order{SKU: s.key}).Error
+		}
+		s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
+			err := db.InTx(r, func(tx *sql.Tx) error {
+				session := orm.WithContext(r.Context())
+				session.Statement.ConnPool = tx
+				return session.Transaction(sell)
+			})
+			if err != nil {
+				w.WriteHeader(http.StatusServiceUnavailable)
+				return
+			}
+			created(w, r)
+		})
+		var successes atomic.Int32
+		for _, buyer := range []string{"ann", "bob"} {
+			buyers.Go(func() {
+				if s.post("/", key, "", "User", buyer).status == http.StatusCreated {
+					successes.Add(1)
+				}
+			})
+		}
+		buyers.Wait()
+		expect(t, "successes and seats", []int{int(successes.Load()), s.orders()}, []int{1, 1})
 	}
 }
 

@@ -127,7 +127,7 @@ func withSqlc(t *testing.T, w *wire) (idempotency.Database, placeOrder) {
 
 func withGorm(t *testing.T, w *wire) (idempotency.Database, placeOrder) {
 	orm := must(gorm.Open(postgres.New(postgres.Config{Conn: w.openPgx(t)})))
-	db := idempotency.SQL(must(orm.DB()), nil)
+	db := idempotency.SQL(w.openPgx(t), nil)
 	return db, func(r *http.Request, sku string) error {
 		return db.InTx(r, func(tx *sql.Tx) error {
 			session := orm.WithContext(r.Context())
