@@ -10,10 +10,11 @@ import jakarta.servlet.http.HttpServletResponse;
 import jakarta.servlet.http.HttpServletResponseWrapper;
 import java.io.IOException;
 import java.sql.SQLException;
+import java.util.List;
 import java.util.function.Supplier;
 import pgidempotency.Event.Kind;
 import pgidempotency.internal.Transaction;
-import pgidempotency.internal.Transaction.LateChange;
+import pgidempotency.internal.Warning;
 
 /**
  * Runs a handler in one transaction with its key and its response. It never runs the handler twice,
@@ -102,7 +103,7 @@ final class AtomicExchange {
       response.sendError(400); // as the container does for a form that it cannot parse
     } finally {
       if (transaction.wasSuspended()) {
-        events.leftTransaction();
+        events.warn(Warning.OUTSIDE_WORK);
       }
     }
     if (response.isTruncated()) {
@@ -122,15 +123,16 @@ final class AtomicExchange {
     if (attempt.transaction().exception() != null) {
       return endAfterException(attempt, outcome.status());
     }
-    LateChange change = attempt.transaction().lateChange();
-    if (change == LateChange.UNINTENDED) {
+    List<String> changes = attempt.transaction().unintendedChanges();
+    if (!changes.isEmpty()) {
       throw new Failure(
           "An entity was changed after the handler had returned, which only a request with a key"
-              + " would save. Change a copy for the response, or save it through a repository.");
+              + " would save: "
+              + String.join(", ", changes)
+              + ". Change a copy for the response, or save it through a repository. If a getter"
+              + " assigns a default, return the default without assigning it.");
     }
-    if (change == LateChange.POSSIBLE) {
-      events.maySaveLateChange();
-    }
+    attempt.transaction().prepareSuccess().forEach(events::warn);
     return attempt.commit(outcome);
   }
 
@@ -147,7 +149,7 @@ final class AtomicExchange {
               + " is rolled back. Fall back inside the handler, before anything has failed in the"
               + " transaction, or remove @IdempotentTransaction from this route.");
     }
-    events.succeededAfterException();
+    events.warn(Warning.SUCCESS_AFTER_EXCEPTION);
     return Reply.UNCHANGED;
   }
 

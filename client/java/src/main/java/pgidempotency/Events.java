@@ -3,6 +3,7 @@ package pgidempotency;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import pgidempotency.Event.Kind;
+import pgidempotency.internal.Warning;
 
 /** Tells the application's callback and the log what happens to one request. */
 final class Events {
@@ -55,16 +56,8 @@ final class Events {
     log.missedCallbacks(action, claim, sender);
   }
 
-  void leftTransaction() {
-    log.leftTransaction(action);
-  }
-
-  void maySaveLateChange() {
-    log.maySaveLateChange(action);
-  }
-
-  void succeededAfterException() {
-    log.succeededAfterException(action);
+  void warn(Warning warning) {
+    log.warn(action, warning);
   }
 
   void closeFailed(Failure failure) {

@@ -1,9 +1,11 @@
 package pgidempotency;
 
 import java.lang.System.Logger.Level;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import pgidempotency.internal.Framework;
+import pgidempotency.internal.Warning;
 
 /** The lines that tell the operator what to change. A warning comes once per route. */
 final class Log {
@@ -12,6 +14,8 @@ final class Log {
   private static final int MAX_WARNINGS = 1000;
 
   private final Set<String> warnings = ConcurrentHashMap.newKeySet();
+  // Healthy routes get these warnings too, so one kind must not use up the memory of the others.
+  private final Map<Warning, Set<String>> warnedRoutes = new ConcurrentHashMap<>();
 
   void failure(String action, String what, Exception error) {
     LOGGER.log(Level.ERROR, action + ": " + what + ": " + error.getMessage(), error);
@@ -38,27 +42,13 @@ final class Log {
     LOGGER.log(Level.ERROR, line.formatted(action, idsOf(claim, sender)));
   }
 
-  void leftTransaction(String action) {
-    warnOnce(
-        action,
-        "works outside of its transaction, as with REQUIRES_NEW.",
-        "A retry after a failure repeats that work.");
-  }
-
-  void maySaveLateChange(String action) {
-    warnOnce(
-        action,
-        "may change entities after its handler has returned, and with a key every such change is"
-            + " saved.",
-        "If you change an entity only for the response, change a copy instead.");
-  }
-
-  void succeededAfterException(String action) {
-    warnOnce(
-        action,
-        "sends a success after its handler has thrown, but with a key the whole transaction is"
-            + " rolled back, including what a fallback or an exception handler has written.",
-        "If such code writes, remove @IdempotentTransaction from this route.");
+  void warn(String action, Warning warning) {
+    String route = routeOf(action);
+    Set<String> routes =
+        warnedRoutes.computeIfAbsent(warning, key -> ConcurrentHashMap.newKeySet());
+    if (routes.size() < MAX_WARNINGS && routes.add(route)) {
+      System.getLogger(warning.logger()).log(Level.WARNING, route + " " + warning.text());
+    }
   }
 
   private static String idsOf(Reply.Claim claim, Sender sender) {
@@ -107,11 +97,14 @@ final class Log {
   }
 
   private void warnOnce(String action, String problem, String rest) {
-    String route = action.replaceAll("/(\\d[^/]*|[\\p{XDigit}-]{16,})", "/:id");
-    String warning = "%.300s %s".formatted(route, problem);
+    String warning = routeOf(action) + " " + problem;
     if (warnings.size() < MAX_WARNINGS && warnings.add(warning)) {
       LOGGER.log(Level.WARNING, warning + " " + rest);
     }
+  }
+
+  private static String routeOf(String action) {
+    return "%.300s".formatted(action.replaceAll("/(\\d[^/]*|[\\p{XDigit}-]{16,})", "/:id"));
   }
 
   /** Keeps a client's text short, and from beginning a line in the log. */

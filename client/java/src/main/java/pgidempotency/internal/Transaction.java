@@ -2,6 +2,8 @@ package pgidempotency.internal;
 
 import java.sql.Connection;
 import java.time.Duration;
+import java.util.List;
+import java.util.Set;
 import java.util.concurrent.Callable;
 
 /** An open transaction of the application's framework, which the handler joins on this thread. */
@@ -30,10 +32,20 @@ public interface Transaction extends AutoCloseable {
   /** {@return whether advice around the handler has returned a result despite that exception} */
   boolean hasFallenBack();
 
-  /** {@return whether an entity has changed since the handler and its advice have returned} */
-  LateChange lateChange();
+  /**
+   * {@return the properties, like {@code shop.Item.name}, that have changed since the handler and
+   * its advice have returned, although nothing has asked to save them}
+   */
+  List<String> unintendedChanges();
 
-  /** {@return whether the ORM or a listener has been given work for the commit since then} */
+  /**
+   * Decides whether the commit of a success includes a rejected form.
+   *
+   * @return the ways in which the key may change the rows of that commit
+   */
+  Set<Warning> prepareSuccess();
+
+  /** {@return whether the ORM or a listener has been given work since the exception} */
   boolean hasWorkSinceException();
 
   /** {@return whether the connection has been closed} */
@@ -56,14 +68,4 @@ public interface Transaction extends AutoCloseable {
   /** Rolls back, unless the transaction has ended. It never throws. */
   @Override
   void close();
-
-  /** A change to an entity that only the late commit of a request with a key would save. */
-  enum LateChange {
-    /** Nothing has changed. */
-    NONE,
-    /** We cannot tell, or the application may mean to save it. */
-    POSSIBLE,
-    /** An entity has changed, and nothing has asked to save it. */
-    UNINTENDED
-  }
 }

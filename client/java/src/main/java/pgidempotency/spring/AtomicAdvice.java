@@ -30,6 +30,9 @@ final class AtomicAdvice {
   /** Runs outside of the application's advice, and so sees what a fallback returns. */
   Object runAdvice(MethodInvocation call) throws Throwable {
     SpringTransaction keyed = isInHandler.get() ? null : SpringTransaction.current();
+    if (keyed != null) {
+      keyed.endBinding();
+    }
     Object result = call.proceed();
     if (keyed != null) {
       keyed.noteReturn();
@@ -45,6 +48,9 @@ final class AtomicAdvice {
     SpringTransaction keyed = SpringTransaction.current();
     boolean isRetriedInside =
         TransactionSynchronizationManager.getSynchronizations().contains(HANDLER_HAS_FAILED);
+    if (keyed != null) {
+      keyed.checkEarlyChanges();
+    }
     isInHandler.set(true);
     try {
       Object result = call.proceed();

@@ -19,6 +19,7 @@ import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.context.annotation.Import;
 import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.ResolvableType;
 import org.springframework.core.annotation.AnnotatedElementUtils;
@@ -45,6 +46,7 @@ import org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBo
  */
 @AutoConfiguration
 @ConditionalOnClass({DispatcherServlet.class, JdbcTemplate.class})
+@Import(FormBinding.class)
 final class AtomicMethods implements BeanPostProcessor {
   private static final List<Class<?>> ASYNCHRONOUS =
       List.of(
@@ -156,6 +158,7 @@ final class AtomicMethods implements BeanPostProcessor {
     Transactional ofClass =
         AnnotatedElementUtils.findMergedAnnotation(method.getDeclaringClass(), Transactional.class);
     return ofClass != null
+        && !ofClass.readOnly() // which cannot be meant for a method that writes
         && ofClass.isolation().value() > TransactionAttribute.ISOLATION_READ_COMMITTED
         && definition.getIsolationLevel() == TransactionAttribute.ISOLATION_DEFAULT
         && !method.isAnnotationPresent(Transactional.class)

@@ -17,16 +17,17 @@ import org.springframework.transaction.annotation.Transactional;
  *
  * <p>For an isolation level or a timeout, add {@link Transactional} to the same method. The
  * application does not start if the method is asynchronous or read-only, names a propagation or a
- * transaction manager, or would lose a stricter isolation level that its class declares.
+ * transaction manager, or would lose a stricter isolation level that its class declares. A
+ * read-only class's level does not apply to the method.
  *
- * <p>With a key, the commit comes after Spring MVC has made the response. The README lists what
+ * <p>With a key, the commit comes after Spring MVC has made the response. docs/limits.md lists what
  * that changes. Hibernate checks {@code OPTIMISTIC_FORCE_INCREMENT} only at the commit, so the
  * response has the old version, and a conflict causes a 503.
  *
  * <p>A change to an entity while the response is made, such as a masked field, causes a 500 with a
  * key. We cannot tell whether it is intended if an aspect makes it, if it is in a collection or a
  * lazily loaded entity, or if JPA is used at that time. Then the change is saved, and the log
- * warns.
+ * warns. The same holds behind an earlier {@code OpenEntityManagerInViewFilter}.
  *
  * <p>Do not use this annotation on a method that is retried, or whose fallback writes. With a key,
  * whatever follows an exception runs in the failed transaction, so both get a 500. An exception

@@ -6,22 +6,24 @@ import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.function.BiPredicate;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import org.hibernate.FlushMode;
 import org.hibernate.collection.spi.PersistentCollection;
 import org.hibernate.engine.spi.EntityEntry;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.engine.spi.Status;
+import org.hibernate.proxy.HibernateProxy;
 import org.hibernate.type.Type;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
-import pgidempotency.internal.Transaction.LateChange;
 
 /**
- * A Hibernate session at the moment when Spring would have ended its transaction, had the request
- * no key. This class is loaded only if Hibernate is present.
+ * A Hibernate session at the moment when Spring would have begun or ended its transaction, had the
+ * request no key. This class is loaded only if Hibernate is present.
  *
  * <p>Session.isDirty() is no proof of a change. It is also true for a value without equals(), and
  * after a getter has sorted a list. So we look at the entities through Hibernate's SPI.
@@ -35,7 +37,7 @@ final class OrmSession {
 
   private OrmSession(EntityManagerHolder holder) {
     this.holder = holder;
-    session = (SessionImplementor) holder.getEntityManager();
+    session = (SessionImplementor) holder.getEntityManager().getDelegate();
     firstUses = countUses();
   }
 
@@ -43,9 +45,14 @@ final class OrmSession {
     return TransactionSynchronizationManager.getResourceMap().values().stream()
         .filter(EntityManagerHolder.class::isInstance)
         .map(EntityManagerHolder.class::cast)
-        .filter(holder -> holder.getEntityManager() instanceof SessionImplementor)
+        .filter(OrmSession::isInTransaction)
         .map(OrmSession::new)
         .toList();
+  }
+
+  private static boolean isInTransaction(EntityManagerHolder holder) {
+    return holder.getEntityManager().getDelegate() instanceof SessionImplementor session
+        && session.accessTransaction().isActive();
   }
 
   /** Forgets the writes that a failed handler has not flushed, as a rollback would. */
@@ -65,23 +72,49 @@ final class OrmSession {
                     || hasChangedCollection(entity));
   }
 
+  boolean manages(Object object) {
+    if (object instanceof HibernateProxy proxy) {
+      return proxy.getHibernateLazyInitializer().getSession() == session;
+    }
+    return session.getPersistenceContext().isEntryFor(object);
+  }
+
+  boolean hasChangedEntity() {
+    return entities().anyMatch(entity -> hasChanged(entity) || hasChangedCollection(entity));
+  }
+
+  /** Holds nothing back if a write is pending, because that write must be seen and saved. */
+  Optional<BoundForm> holdForm(Object entity) {
+    if (session.getHibernateFlushMode() != FlushMode.AUTO || hasUnflushedWrite()) {
+      return Optional.empty();
+    }
+    return Optional.of(new BoundForm(this, session, entity));
+  }
+
   void watch() {
     uses = countUses();
     entities().filter(entity -> !hasChanged(entity)).forEach(one -> unchanged.add(one.getKey()));
   }
 
-  /** After a use of JPA, a change may be intended, or flushed already. */
-  LateChange lateChange() {
-    if (countUses() != uses) {
-      return LateChange.POSSIBLE;
+  /**
+   * Names the properties that have changed since watch(). After a use of JPA, a change may be
+   * intended. Behind OpenEntityManagerInViewFilter's proxy, a later service may rightly have made
+   * it.
+   */
+  Stream<String> unintendedChanges() {
+    boolean isBehindViewFilter = holder.getEntityManager() != session;
+    if (countUses() != uses || isBehindViewFilter) {
+      return Stream.empty();
     }
-    if (entities().anyMatch(entity -> unchanged.contains(entity.getKey()) && hasChanged(entity))) {
-      return LateChange.UNINTENDED;
-    }
-    boolean hasAdviceUsedJpa = uses != firstUses;
-    return hasAdviceUsedJpa || hasUnflushedWrite() || entities().anyMatch(this::mayHaveChanged)
-        ? LateChange.POSSIBLE
-        : LateChange.NONE;
+    return entities()
+        .filter(entity -> unchanged.contains(entity.getKey()))
+        .flatMap(entity -> dirtyProperties(entity, this::equalsItsCopy).stream());
+  }
+
+  /** A use of JPA counts too, because it may have flushed the change. */
+  boolean maySaveLateChange() {
+    boolean hasUsedJpa = uses != firstUses || countUses() != uses;
+    return hasUsedJpa || hasUnflushedWrite() || entities().anyMatch(this::mayHaveChanged);
   }
 
   private Stream<Map.Entry<Object, EntityEntry>> entities() {
@@ -89,31 +122,35 @@ final class OrmSession {
   }
 
   private boolean hasChanged(Map.Entry<Object, EntityEntry> entity) {
-    return hasDirtyValue(entity, this::equalsItsCopy);
+    return !dirtyProperties(entity, this::equalsItsCopy).isEmpty();
   }
 
   /** A value without equals() is always dirty, so we cannot tell whether it has changed. */
   private boolean mayHaveChanged(Map.Entry<Object, EntityEntry> entity) {
-    return hasDirtyValue(entity, (type, value) -> true);
+    return !dirtyProperties(entity, (type, value) -> true).isEmpty();
   }
 
-  private boolean hasDirtyValue(
+  private List<String> dirtyProperties(
       Map.Entry<Object, EntityEntry> entity, BiPredicate<Type, Object> counts) {
     Object[] loaded = entity.getValue().getLoadedState(); // null if the entity is read-only
     if (loaded == null || entity.getValue().getStatus() != Status.MANAGED) {
-      return false;
+      return List.of();
     }
     var persister = entity.getValue().getPersister();
     Object[] values = persister.getValues(entity.getKey());
     Type[] types = persister.getPropertyTypes();
     try {
       int[] dirty = persister.findDirty(values, loaded, entity.getKey(), session);
-      return dirty != null
-          && IntStream.of(dirty)
-              .filter(i -> !isNewEmptyCollection(types[i], loaded[i], values[i]))
-              .anyMatch(i -> counts.test(types[i], values[i]));
+      if (dirty == null) {
+        return List.of();
+      }
+      return IntStream.of(dirty)
+          .filter(i -> !isNewEmptyCollection(types[i], loaded[i], values[i]))
+          .filter(i -> counts.test(types[i], values[i]))
+          .mapToObj(i -> persister.getEntityName() + "." + persister.getPropertyNames()[i])
+          .toList();
     } catch (RuntimeException unsavedReference) {
-      return true;
+      return List.of(persister.getEntityName());
     }
   }
 

@@ -14,6 +14,7 @@ import org.springframework.core.annotation.MergedAnnotations;
 /** Warns about advice that encloses the commit without a key, but ends before it with a key. */
 final class OuterAdvice {
   private static final System.Logger LOGGER = System.getLogger("pgidempotency");
+  private static final System.Logger ASPECT_LOGGER = System.getLogger("pgidempotency.aspects");
   // Their security checks, retries and metrics do not depend on the time of the commit.
   private static final List<String> LIBRARIES =
       List.of(
@@ -25,7 +26,9 @@ final class OuterAdvice {
   private static final String WARNING =
       "%s runs outside of the transaction of %s.%s, so with a key it ends before the commit. If it"
           + " holds a lock, take that lock in the transaction (SELECT FOR UPDATE or"
-          + " pg_advisory_xact_lock), or in a filter before AtMostOnceFilter.";
+          + " pg_advisory_xact_lock), or in a filter before AtMostOnceFilter. Ignore this warning"
+          + " if the advice holds no lock and needs no committed rows. To silence it, set"
+          + " logging.level.pgidempotency.aspects=error.";
   private static final String RETRY_WARNING =
       "%s.%s is retried after an exception, but with a key its transaction has failed by then, so"
           + " the request gets a 500. Remove the retry, and let the client repeat the request.";
@@ -43,7 +46,7 @@ final class OuterAdvice {
       if (appliesTo(advisor, method, type)
           && !(advisor.getAdvice() instanceof BeforeAdvice)
           && mayHoldLock(name)) {
-        LOGGER.log(Level.WARNING, WARNING.formatted(name, type.getName(), method.getName()));
+        ASPECT_LOGGER.log(Level.WARNING, WARNING.formatted(name, type.getName(), method.getName()));
       }
     }
   }

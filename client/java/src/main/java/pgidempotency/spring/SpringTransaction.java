@@ -3,9 +3,11 @@ package pgidempotency.spring;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.Comparator;
+import java.util.ArrayList;
+import java.util.EnumSet;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.Callable;
 import javax.sql.DataSource;
 import org.springframework.dao.ConcurrencyFailureException;
@@ -17,6 +19,7 @@ import org.springframework.transaction.event.TransactionPhase;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import pgidempotency.internal.Transaction;
+import pgidempotency.internal.Warning;
 
 /** The transaction of an annotated handler, begun early so that the filter can claim the key. */
 final class SpringTransaction implements Transaction, TransactionSynchronization {
@@ -27,6 +30,8 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
+  private final Set<Warning> warnings = EnumSet.noneOf(Warning.class);
+  private final List<BoundForm> forms = new ArrayList<>();
   private Connection connection;
   private Runnable exceptionListener;
   private Throwable exception;
@@ -34,6 +39,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   private long listenersAtException;
   private List<OrmSession> sessionsAtFlush = List.of();
   private List<OrmSession> sessionsAtReturn = List.of();
+  private boolean isBeforeHandler = true;
   private boolean wasSuspended;
   private boolean hasOwnTimeout;
   private boolean isCommitting;
@@ -75,6 +81,39 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
     return null;
   }
 
+  /** Spring MVC is about to bind a form onto the target. */
+  void noteBinding(Object target) {
+    if (!isBeforeHandler) { // a view's model gets binders too
+      return;
+    }
+    for (OrmSession session : sessions()) {
+      if (session.manages(target)) {
+        warnings.add(Warning.EARLY_CHANGE);
+        session.holdForm(target).ifPresent(forms::add);
+      }
+    }
+  }
+
+  void endBinding() {
+    for (BoundForm form : forms) {
+      form.endBinding();
+    }
+  }
+
+  void rejectForms() {
+    for (BoundForm form : forms) {
+      form.reject();
+    }
+  }
+
+  /** Checks once: when the handler begins, or when the request has gone on without it. */
+  void checkEarlyChanges() {
+    if (isBeforeHandler && sessions().stream().anyMatch(session -> session.hasChangedEntity())) {
+      warnings.add(Warning.EARLY_CHANGE);
+    }
+    isBeforeHandler = false;
+  }
+
   void noteException(Throwable thrown) {
     exception = thrown;
     listenersAtException = countListeners();
@@ -95,6 +134,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   /** The handler and all of its advice have returned, and Spring MVC now makes the response. */
   void noteReturn() {
+    checkEarlyChanges();
     hasFallenBack = exception != null;
     if (!status.isRollbackOnly()) {
       sessionsAtReturn = sessionsAtFlush.isEmpty() ? sessions() : sessionsAtFlush;
@@ -126,11 +166,26 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   }
 
   @Override
-  public LateChange lateChange() {
+  public List<String> unintendedChanges() {
     return sessionsAtReturn.stream()
-        .map(session -> session.lateChange())
-        .max(Comparator.naturalOrder())
-        .orElse(LateChange.NONE);
+        .flatMap(session -> session.unintendedChanges())
+        .distinct()
+        .toList();
+  }
+
+  @Override
+  public Set<Warning> prepareSuccess() {
+    for (BoundForm form : forms) {
+      form.saveBesideOtherWrite();
+    }
+    checkEarlyChanges();
+    if (sessionsAtReturn.stream().anyMatch(session -> session.maySaveLateChange())) {
+      warnings.add(Warning.LATE_CHANGE);
+    }
+    if (hasCallbacks()) {
+      warnings.add(Warning.LATE_CALLBACK);
+    }
+    return warnings;
   }
 
   @Override
@@ -258,6 +313,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   @Override
   public void afterCompletion(int outcome) {
+    endBinding(); // the session of an earlier filter lives on
     try {
       isLost = connection.isClosed();
       if (hasOwnTimeout) {
