@@ -99,6 +99,13 @@ final class WrongHandlers {
     void post() {}
   }
 
+  @Transactional(isolation = Isolation.REPEATABLE_READ, readOnly = true)
+  static class AcceptedSnapshot {
+    @PostMapping
+    @IdempotentTransaction
+    void post() {}
+  }
+
   static class OtherManager {
     @PostMapping
     @IdempotentTransaction

@@ -23,7 +23,7 @@ WRITES += ["apart", "apart_fails"]
 LISTENERS = ["before_commit", "after_commit", "after_rollback", "listener_reads_upload"]
 ERRORS = ["declined", "checked", "missing", "caught", "returns_400"]
 
-# The steps that a key does change: their status with a key, and their words in the README's list.
+# The steps that a key does change: their status with a key, and their words in docs/limits.md.
 EXCEPTIONS = {
     "other_connection": (200, "other connections cannot see your rows"),
     "listener_reads_tenant": (200, "listeners miss their thread-local values"),
@@ -42,8 +42,13 @@ EXCEPTIONS = {
     "queued": (500, "a fallback that writes"),
     "duplicate": (500, "After an exception"),
 }
-# No handler can cause this item of the list, so transaction_test.py causes it with a proxy.
-LOST_REPLY = "the reply to `COMMIT` is lost"
+# No step causes these items of that list, so transaction_test.py and entities_test.py do.
+OTHER_EXCEPTIONS = [
+    "the reply to `COMMIT` is lost",
+    "A rejected form",
+    "A JSON or converted value",
+    "lazy loading succeeds",
+]
 
 TABLES = """
     CREATE TABLE public.items (id uuid PRIMARY KEY, name text UNIQUE, version int);
@@ -158,10 +163,10 @@ def test_exception_still_differs(t: Trial, step: str) -> None:
     assert keyed != run(t, ["jdbc", step], key="")
 
 
-def test_readme_lists_the_same_exceptions() -> None:
-    readme = (ROOT / "client/java/README.md").read_text()
-    section = readme.partition("\n## One transaction\n")[2].partition("\n## ")[0]
+def test_limits_list_the_same_exceptions() -> None:
+    limits = (ROOT / "docs/limits.md").read_text()
+    section = limits.partition("\n## Spring\n")[2].partition("\n## ")[0]
     items = [" ".join(item.split()) for item in re.findall(r"^- .*(?:\n  .*)*", section, re.M)]
-    phrases = [LOST_REPLY, *(phrase for _, phrase in EXCEPTIONS.values())]
+    phrases = [*OTHER_EXCEPTIONS, *(phrase for _, phrase in EXCEPTIONS.values())]
     assert [phrase for phrase in phrases if not any(phrase in item for item in items)] == []
     assert [item for item in items if not any(phrase in item for phrase in phrases)] == []

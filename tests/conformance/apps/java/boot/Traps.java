@@ -112,8 +112,7 @@ class Traps {
     return registration(filter, 11, "/later");
   }
 
-  private static FilterRegistrationBean<Filter> registration(
-      Filter filter, int order, String path) {
+  static FilterRegistrationBean<Filter> registration(Filter filter, int order, String path) {
     var registration = new FilterRegistrationBean<>(filter);
     registration.setOrder(order);
     registration.addUrlPatterns(path);

@@ -1,0 +1,233 @@
+"""Compares the rows of forms and entities with and without a key. Members.java has the handlers.
+
+Where a key changes the rows, the log must give a remedy, and that remedy must work.
+"""
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from java_services import BUILD, serving
+from trial import Trial, expect_fresh, new_key
+
+VIEWS = ["interceptor", "filter", "nothing"]
+PLAIN_OBJECT = "Bind onto a plain object, and change the entity in the method."
+SETTINGS = [
+    "--spring.profiles.active=jpa,members",
+    "--spring.jpa.open-in-view=false",
+    "--logging.level.pgidempotency.aspects=error",
+    "--logging.level.pgidempotency.propagation=error",
+]
+TABLES = """
+    CREATE TABLE public.items (id uuid PRIMARY KEY, name text, version int);
+    CREATE TABLE public.members (id int, name text, version int, home jsonb, office jsonb);
+    CREATE TABLE public.member_tags (member int, tags text);
+    GRANT ALL ON items, members, member_tags TO service"""
+RESET = """
+    DELETE FROM items;
+    DELETE FROM members;
+    DELETE FROM member_tags;
+    INSERT INTO members VALUES (1, 'old', 0);
+    INSERT INTO member_tags VALUES (1, 'old')"""
+CHANGED_ROWS = """
+    SELECT ARRAY(SELECT concat_ws(' ', name, 'v' || version) FROM members WHERE version > 0)
+        || ARRAY(SELECT 'tag ' || tags FROM member_tags WHERE tags <> 'old')
+        || ARRAY(SELECT 'no tags' WHERE NOT EXISTS (TABLE member_tags))
+        || ARRAY(SELECT name FROM items ORDER BY 1)"""
+
+
+@dataclass
+class Outcome:
+    status: int
+    rows: list[str]
+    value: Any = None
+
+
+class Route:
+    def __init__(self, t: Trial, view: str, handler: str) -> None:
+        self.t = t
+        self.path = f"/{view}/member/{handler}"
+
+    def with_key(self, form: str = "") -> Outcome:
+        return self._post(form, new_key())
+
+    def without_key(self, form: str = "") -> Outcome:
+        return self._post(form, "")
+
+    def either_way(self, form: str = "") -> Outcome:
+        outcome = self.without_key(form)
+        assert self.with_key(form) == outcome
+        return outcome
+
+    def log(self) -> str:
+        starts = f"POST {self.path} ", f"POST {self.path}:"
+        lines = self.t.log_lines()
+        return "\n".join(line for line in lines if any(start in line for start in starts))
+
+    def _post(self, form: str, key: str) -> Outcome:
+        self.t.execute(RESET)
+        content_type = "application/x-www-form-urlencoded"
+        response = self.t.post(
+            "", self.path, key=key, body=form.encode(), content_type=content_type
+        )
+        self.t.post("", "/later", key="")  # waits until the first request has ended
+        value = response.json().get("value") if response.body else None
+        return Outcome(response.status, self.t.value(CHANGED_ROWS), value)
+
+
+@pytest.fixture(name="t", scope="module")
+def trial(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trial]:
+    arguments = "-cp", f"{BUILD}/boot:{BUILD}/boot/*", "atomic.AtomicService", *SETTINGS
+    with serving(tmp_path_factory.mktemp("members"), *arguments) as service, service.trial() as t:
+        t.execute(TABLES)
+        yield t
+        t.execute("DROP TABLE items, members, member_tags")
+
+
+FORMS = [(view, steps) for view in VIEWS for steps in ("simple", "unique")]
+FORMS += [("interceptor", "proxy"), ("interceptor", "proxy,unique"), ("filter", "proxy,unique")]
+
+
+@pytest.mark.parametrize(("view", "steps"), [*FORMS, ("interceptor", "read_only")])
+def test_rejected_form_is_not_saved(t: Trial, view: str, steps: str) -> None:
+    assert Route(t, view, f"form/{steps}").either_way("name=bad") == Outcome(303, [])
+
+
+@pytest.mark.parametrize(("view", "steps"), FORMS)
+@pytest.mark.parametrize("handler", ["form", "checked"])
+def test_valid_form_is_saved(t: Trial, handler: str, view: str, steps: str) -> None:
+    route = Route(t, view, f"{handler}/{steps}")
+    assert route.either_way("name=good") == Outcome(200, ["good v1"])
+
+
+@pytest.mark.parametrize("field", ["tags", "tags[0]"])
+def test_valid_form_saves_its_collection(t: Trial, field: str) -> None:
+    route = Route(t, "interceptor", "form/unique")
+    assert route.either_way(f"name=good&{field}=new") == Outcome(200, ["good v1", "tag new"])
+
+
+@pytest.mark.parametrize(("how", "field"), [("replaced", "tags"), ("edited", "tags[0]")])
+def test_rejected_collection_is_saved_with_a_warning(t: Trial, how: str, field: str) -> None:
+    route = Route(t, "interceptor", f"form/{how}")
+    assert route.without_key(f"name=bad&{field}=new") == Outcome(303, [])
+    assert "tag new" in route.with_key(f"name=bad&{field}=new").rows
+    assert PLAIN_OBJECT in route.log()
+
+
+@pytest.mark.parametrize("entity", ["simple", "proxy", "read_only"])
+@pytest.mark.parametrize("audit", ["validator_audit", "rejection_audit", "last_audit"])
+def test_write_beside_a_rejected_form_is_kept(t: Trial, audit: str, entity: str) -> None:
+    assert audit in Route(t, "interceptor", f"form/{audit},{entity}").either_way("name=bad").rows
+
+
+def test_earlier_write_saves_a_rejected_form_with_a_warning(t: Trial) -> None:
+    route = Route(t, "interceptor", "form/first_audit")
+    assert route.without_key("name=bad").rows == ["first_audit"]
+    assert route.with_key("name=bad").rows == ["bad v1", "first_audit"]
+    assert PLAIN_OBJECT in route.log()
+
+
+def test_form_that_an_exception_handler_saves_is_lost_with_a_warning(t: Trial) -> None:
+    route = Route(t, "interceptor", "form/save_draft")
+    assert route.without_key("name=bad") == Outcome(303, ["bad v1"])
+    assert route.with_key("name=bad") == Outcome(303, [])
+    assert "an exception handler saves it" in route.log()
+
+
+@pytest.mark.parametrize("view", VIEWS)
+@pytest.mark.parametrize("step", ["first_audit", "aspect_audit", "last_audit", "last_rename"])
+def test_write_around_the_method_is_kept(t: Trial, step: str, view: str) -> None:
+    rows = ["renamed v1" if step == "last_rename" else step]
+    assert Route(t, view, f"run/{step}").either_way() == Outcome(200, rows, 0)
+
+
+@pytest.mark.parametrize("view", VIEWS)
+def test_success_is_not_sent_without_a_fallbacks_entity(t: Trial, view: str) -> None:
+    route = Route(t, view, "run/fallback")
+    assert route.without_key() == Outcome(200, ["fallback"])
+    assert route.with_key() == Outcome(500, [])
+
+
+def test_only_a_key_allows_lazy_loading_without_open_in_view(t: Trial) -> None:
+    route = Route(t, "nothing", "run/lazy")
+    assert route.without_key().status == 500
+    assert route.with_key() == Outcome(200, [], 1)
+
+
+def test_remedy_for_a_rejected_form_without_open_in_view(t: Trial) -> None:
+    route = Route(t, "nothing", "checked/rejection")
+    assert route.without_key("name=bad") == Outcome(200, [])
+    assert route.with_key("name=bad") == Outcome(200, ["bad v1"])
+    assert PLAIN_OBJECT in route.log()
+
+    repaired = Route(t, "nothing", "plain_form/unique")
+    assert repaired.either_way("name=bad") == Outcome(200, [])
+    assert repaired.either_way("name=good") == Outcome(200, ["good v1"])
+    assert repaired.log() == ""
+
+
+def test_remedy_for_a_masked_field_behind_the_view_filter(t: Trial) -> None:
+    route = Route(t, "filter", "run/masked_entity")
+    assert route.with_key() == Outcome(200, ["*** v1"], "***")
+    assert "change a copy instead" in route.log()
+
+    repaired = Route(t, "filter", "run/masked_copy")
+    assert repaired.either_way() == route.without_key() == Outcome(200, [], "***")
+    assert repaired.log() == ""
+
+
+def test_remedy_for_the_stale_version_of_a_json_column(t: Trial) -> None:
+    route = Route(t, "interceptor", "run/json_without_equals")
+    assert route.with_key() == Outcome(200, ["old v3"], 1)
+    assert "A JSON or converted value must equal its reloaded copy" in route.log()
+
+    repaired = Route(t, "interceptor", "run/json_with_equals")
+    assert repaired.either_way() == route.without_key() == Outcome(200, ["old v1"], 1)
+    assert repaired.log() == ""
+
+
+def test_remedy_for_a_listener_without_its_tenant(t: Trial) -> None:
+    route = Route(t, "interceptor", "run/tenant_in_thread")
+    assert route.with_key() == Outcome(200, ["default"], 0)
+    assert "Pass thread-local values like a tenant in the event" in route.log()
+
+    repaired = Route(t, "interceptor", "run/tenant_in_event")
+    assert repaired.either_way() == route.without_key() == Outcome(200, ["acme"], 0)
+
+
+@pytest.mark.parametrize("view", ["interceptor", "nothing"])
+def test_remedy_for_a_getter_that_assigns_a_default(t: Trial, view: str) -> None:
+    route = Route(t, view, "run/assigned_default")
+    assert route.with_key() == Outcome(500, [])
+    assert "atomic.Members$Member.name" in route.log()
+    assert "return the default without assigning it" in route.log()
+
+    repaired = Route(t, view, "run/returned_default")
+    assert repaired.either_way() == route.without_key() == Outcome(200, ["v1"], "anonymous")
+    assert repaired.log() == ""
+
+
+@pytest.mark.parametrize(
+    ("handler", "topic"),
+    [
+        ("form/simple", "forms"),
+        ("run/last_audit", "entities"),
+        ("run/tenant_in_event", "listeners"),
+    ],
+)
+def test_healthy_route_is_warned_once_with_a_way_out(t: Trial, handler: str, topic: str) -> None:
+    route = Route(t, "interceptor", handler)
+    for _ in range(2):
+        route.either_way("name=good")
+    [warning] = route.log().splitlines()
+    assert f" pgidempotency.{topic} " in warning
+    assert "Ignore this warning if" in warning
+    assert f"set logging.level.pgidempotency.{topic}=error" in warning
+
+
+def test_logging_settings_silence_a_warning(t: Trial) -> None:
+    """transaction_test.py sees both warnings without these settings."""
+    expect_fresh(t.post("", "/trap/apart", key=new_key()), 200)
+    log = "\n".join(t.log_lines())
+    assert "works outside of its transaction" not in log
+    assert "runs outside of the transaction" not in log
