@@ -106,11 +106,14 @@ def test_valid_form_saves_its_collection(t: Trial, field: str) -> None:
     assert route.either_way(f"name=good&{field}=new") == Outcome(200, ["good v1", "tag new"])
 
 
-@pytest.mark.parametrize(("how", "field"), [("replaced", "tags"), ("edited", "tags[0]")])
-def test_rejected_collection_is_saved_with_a_warning(t: Trial, how: str, field: str) -> None:
-    route = Route(t, "interceptor", f"form/{how}")
+@pytest.mark.parametrize("field", ["tags", "tags[0]"])
+@pytest.mark.parametrize("step", ["collection", "rejection_query"])
+def test_rejected_form_with_a_collection_is_never_half_saved(
+    t: Trial, step: str, field: str
+) -> None:
+    route = Route(t, "interceptor", f"form/{step}")
     assert route.without_key(f"name=bad&{field}=new") == Outcome(303, [])
-    assert "tag new" in route.with_key(f"name=bad&{field}=new").rows
+    assert route.with_key(f"name=bad&{field}=new") == Outcome(303, ["bad v1", "tag new"])
     assert PLAIN_OBJECT in route.log()
 
 
@@ -127,11 +130,12 @@ def test_earlier_write_saves_a_rejected_form_with_a_warning(t: Trial) -> None:
     assert PLAIN_OBJECT in route.log()
 
 
-def test_form_that_an_exception_handler_saves_is_lost_with_a_warning(t: Trial) -> None:
-    route = Route(t, "interceptor", "form/save_draft")
+@pytest.mark.parametrize("step", ["save_draft", "validator_saves"])
+def test_save_of_a_rejected_form_is_lost_with_a_warning(t: Trial, step: str) -> None:
+    route = Route(t, "interceptor", f"form/{step}")
     assert route.without_key("name=bad") == Outcome(303, ["bad v1"])
     assert route.with_key("name=bad") == Outcome(303, [])
-    assert "an exception handler saves it" in route.log()
+    assert "a validator or an exception handler saves it" in route.log()
 
 
 @pytest.mark.parametrize("view", VIEWS)

@@ -170,12 +170,15 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
 
     void validate(String name, Errors errors) {
       auditIf("validator_audit");
+      if (has("validator_saves")) {
+        rename(name);
+      }
       if ((has("unique") && isTaken(name)) || name.equals("bad")) {
         errors.reject("name");
       }
     }
 
-    private boolean isTaken(String name) {
+    boolean isTaken(String name) {
       var query = entities.createQuery("FROM members WHERE name = ?1", Member.class);
       return !query.setParameter(1, name).getResultList().isEmpty();
     }
@@ -237,6 +240,9 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
     @ExceptionHandler
     ResponseEntity<Void> backToForm(BindException rejection) {
       steps.auditIf("rejection_audit");
+      if (steps.has("rejection_query")) {
+        steps.isTaken("other");
+      }
       if (steps.has("save_draft")) {
         steps.save(rejection.getTarget());
       }

@@ -73,7 +73,8 @@ public final class Message {
    *
    * @param <E> what the callback throws
    * @param connection has autocommit off. In a {@code @Transactional} method, get it from {@code
-   *     DataSourceUtils.getConnection}.
+   *     DataSourceUtils.getConnection}. Declare the isolation level on that method, because Spring
+   *     ignores the level of a service that joins its transaction.
    * @param callback writes in the connection's transaction. Other effects are not covered.
    * @return whether the callback ran
    * @throws DifferentPayloadException if the id was handled with another payload

@@ -1,7 +1,9 @@
 package pgidempotency.spring;
 
+import java.util.stream.IntStream;
 import org.hibernate.FlushMode;
 import org.hibernate.Hibernate;
+import org.hibernate.collection.spi.PersistentCollection;
 import org.hibernate.engine.spi.EntityEntry;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.engine.spi.Status;
@@ -38,6 +40,7 @@ final class BoundForm {
   void reject() {
     if (isBinding && Hibernate.isInitialized(entityOrProxy)) {
       markUnchanged(Hibernate.unproxy(entityOrProxy));
+      saveBesideOtherWrite(); // before a query can flush only a part of the form
     }
     endBinding();
   }
@@ -45,13 +48,23 @@ final class BoundForm {
   /** The entity keeps the form's values, because the response may show them. */
   private void markUnchanged(Object entity) {
     EntityEntry entry = session.getPersistenceContext().getEntry(entity);
-    if (entry == null || entry.getStatus() != Status.MANAGED) {
+    if (entry == null
+        || entry.getStatus() != Status.MANAGED
+        || hasReplacedCollection(entity, entry)) {
       return;
     }
     storedValues = entry.getLoadedState();
     session.setReadOnly(entity, true);
     session.setReadOnly(entity, false); // which takes a new snapshot for the dirty check
     rejectedSnapshot = entry.getLoadedState();
+  }
+
+  /** Hibernate writes that collection despite a new snapshot, and would keep the old version. */
+  private static boolean hasReplacedCollection(Object entity, EntityEntry entry) {
+    Object[] stored = entry.getLoadedState();
+    Object[] bound = entry.getPersister().getValues(entity);
+    return IntStream.range(0, stored.length)
+        .anyMatch(i -> stored[i] instanceof PersistentCollection<?> && stored[i] != bound[i]);
   }
 
   /**
