@@ -150,3 +150,55 @@ test('the spare connection renews the settings of Knex', async (t) => {
   await db.client.releaseConnection(held);
   assert.deepEqual(seen, ['201', 'new']);
 });
+
+/**
+ * A service whose close has to wait for a lock on its key, until the test calls unlock().
+ * @param {pg.Pool} pool
+ */
+async function withBlockedClose(pool) {
+  const blocker = await newPool().connect();
+  const { send, key, drain } = service(
+    async ({ write }) => {
+      await write();
+      await blocker.query('BEGIN');
+      await blocker.query('SELECT FROM idempotency_keys WHERE key = $1 FOR UPDATE', [key]);
+    },
+    { pool },
+  );
+  const waiter = `SELECT xact_start::text AS start FROM pg_stat_activity
+    WHERE $1 = ANY (pg_blocking_pids(pid))`;
+  return {
+    send,
+    drain,
+    retry: () => service(() => 202).send({ 'Idempotency-Key': key }),
+    unlock: () => blocker.query('COMMIT').then(() => blocker.release()),
+    /** Resolves with the time at which the waiting transaction began. */
+    async waitingClose() {
+      for (; ; await sleep(20)) {
+        const row = await sqlRow(waiter, blocker.processID);
+        if (row) return row.start;
+      }
+    },
+  };
+}
+
+const SHORT_WAIT = { options: '-c idempotency.wait_timeout=100ms' };
+
+test('pool.end() waits for a close that a lock delays beyond wait_timeout', async () => {
+  const pool = new pg.Pool(SHORT_WAIT);
+  const { send, waitingClose, unlock, retry } = await withBlockedClose(pool);
+  const response = send();
+  await waitingClose();
+  await Promise.all([pool.end(), sleep(500).then(unlock)]);
+  assert.deepEqual([await response, await retry()], ['201', '201 replay']);
+});
+
+test('with query_timeout, a delayed close is repeated, and drain() waits for it', async () => {
+  const pool = newPool({ ...SHORT_WAIT, query_timeout: 3_600_000 });
+  const { send, waitingClose, unlock, drain, retry } = await withBlockedClose(pool);
+  const response = send();
+  const firstTry = await waitingClose();
+  while ((await waitingClose()) === firstTry) await sleep(20);
+  await Promise.all([drain(), unlock()]);
+  assert.deepEqual([await response, await retry()], ['201', '201 replay']);
+});
