@@ -1,6 +1,7 @@
 'use strict';
 // Builds the pool that handlers and ORMs use, which routes queries into the transaction of their
 // request. It also takes the connections for those transactions from the real pool.
+const { surviveLoss } = require('../postgres/driver.js');
 const { current, isInside } = require('../transaction.js');
 const { CheckStatements } = require('./deferred.js');
 const { member, queryFunction } = require('./link.js');
@@ -160,7 +161,7 @@ function connectIn(pool, transaction) {
 function ambient(pool) {
   // A lost connection is an event. Without a listener it ends the process.
   const ignore = () => {};
-  pool.on('error', ignore).on('connect', (client) => client.on('error', ignore));
+  pool.on('error', ignore).on('connect', (client) => surviveLoss(client));
   warnOfDirectUse(pool);
   const warnOfPrisma = prismaDetector(pool);
   const proxy = new Proxy(pool, {
