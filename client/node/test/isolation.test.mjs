@@ -1,0 +1,73 @@
+// A transaction that asks for SERIALIZABLE gets that level, or else its request fails.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { drizzle } from 'drizzle-orm/node-postgres';
+import knex from 'knex';
+import { Kysely, PostgresDialect, sql } from 'kysely-0.27';
+import { connectKnex, idempotency } from 'pg-idempotency';
+import { example } from './manual.mjs';
+import { newPool, service } from './own_commits.mjs';
+import { newKey, principal } from './support.mjs';
+
+const LEVEL = "SELECT current_setting('transaction_isolation') AS level";
+const SERIALIZABLE = { isolationLevel: 'serializable' };
+
+/**
+ * Each entry connects an ORM, and returns a function that reads the level inside a transaction.
+ * @type {Record<string, (pool: import('pg').Pool) => () => Promise<{ rows: any[] }>>}
+ */
+const ORMS = {
+  Drizzle: (pool) => () => drizzle(pool).transaction((tx) => tx.execute(LEVEL), SERIALIZABLE),
+  Knex(pool) {
+    const db = connectKnex(knex({ client: 'pg' }), pool);
+    return () => db.transaction((tx) => tx.raw(LEVEL), SERIALIZABLE);
+  },
+  Kysely(pool) {
+    const db = new Kysely({ dialect: new PostgresDialect({ pool }) });
+    const transaction = db.transaction().setIsolationLevel('serializable');
+    return () => transaction.execute((tx) => sql.raw(LEVEL).execute(tx));
+  },
+};
+
+const [KEPT, REFUSED] = [/^serializable$/, /ISOLATION LEVEL/];
+const MODES = [
+  { options: { atomic: false }, withKey: KEPT, withoutKey: KEPT },
+  { options: { atomic: true, ...SERIALIZABLE }, withKey: KEPT, withoutKey: KEPT },
+  { options: { atomic: true, transactionWithoutKey: false }, withKey: REFUSED, withoutKey: KEPT },
+  { options: { atomic: true, transactionWithoutKey: true }, withKey: REFUSED, withoutKey: REFUSED },
+];
+
+for (const [name, connect] of Object.entries(ORMS)) {
+  for (const { options, withKey, withoutKey } of MODES) {
+    test(`${name} loses no isolation level with ${JSON.stringify(options)}`, async () => {
+      const made = idempotency(newPool(), { principal: () => principal, onEvent() {}, ...options });
+      const readLevel = connect(made.pool);
+      const POST = made.keyed(async () => {
+        const result = await readLevel().catch(() => {}); // catching must not hide a refusal
+        return new Response(result?.rows[0].level);
+      });
+      const send = (/** @type {Record<string, string>} */ headers) =>
+        POST(new Request('http://shop.test/', { method: 'POST', headers })).then(
+          (response) => response.text(),
+          (error) => error.message,
+        );
+      assert.match(await send({ 'Idempotency-Key': newKey() }), withKey);
+      assert.match(await send({}), withoutKey);
+    });
+  }
+}
+
+for (const atomic of [true, false]) {
+  test(`atomic: ${atomic}: the README's pool sets the level, with and without a key`, async () => {
+    const pool = newPool(new Function(`return ${example('node-pool-isolation')}`)());
+    const db = knex({ client: 'pg' });
+    const respondWithLevel = async () => {
+      const { rows } = await db.transaction((tx) => tx.raw(LEVEL));
+      return new Response(rows[0].level);
+    };
+    const { request } = service(respondWithLevel, { pool, atomic });
+    connectKnex(db, pool);
+    for (const response of [await request(), await request({})])
+      assert.match(await response.text(), KEPT);
+  });
+}
