@@ -25,7 +25,7 @@ from django.db import connection, connections
 from harness import running_cluster
 from proxy import Proxy
 from random_handlers.judge import tally
-from services import SERVICES
+from services import PATIENCE, SERVICES
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 INSTALLATION = os.environ.get("INSTALLATION", "extension")
@@ -152,6 +152,12 @@ def no_warnings_of_the_start(monkeypatch):
     """They come once per process, so they would fail whichever test runs first."""
     filters = [lambda record: not record.getMessage().startswith("pg_idempotency runs ")]
     monkeypatch.setattr(logging.getLogger("pg_idempotency"), "filters", filters)
+
+
+@pytest.fixture(autouse=True)
+def failures_wait_for_their_close(monkeypatch: pytest.MonkeyPatch) -> None:
+    """So a test can look at the key and the log after a 5xx, also on a slow machine."""
+    monkeypatch.setattr("pg_idempotency._own_commits.exchange.FAILURE_SECONDS", PATIENCE)
 
 
 @pytest.fixture

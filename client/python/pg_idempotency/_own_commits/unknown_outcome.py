@@ -28,12 +28,19 @@ def failure_of(told: Facts, reply: Reply) -> str | None:
     return LOST_KEY if told.members.get("marked") and reply.next == "watch" else None
 
 
+def has_failed(facts: Facts) -> bool:
+    """The same as in sql/end_attempt.sql."""
+    status: int = facts.members["status"]
+    return status >= 500 or status == 408
+
+
 def is_unknown(told: Facts, reply: Reply) -> bool:
     members = told.members
     if reply.problem_code == CODE:
         return True
-    has_failed = members["status"] >= 500 or members["status"] == 408
-    if not has_failed or members.get("temporary") or reply.next == "stored":  # 1.7 stores a 408
+    if not has_failed(told) or members.get("temporary"):
+        return False
+    if reply.next == "stored":  # 1.7 stores a 408
         return False
     return reply.next == "send" or bool(members.get("marked") and not members.get("single_commit"))
 
