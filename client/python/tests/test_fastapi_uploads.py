@@ -36,14 +36,14 @@ async def signer(request: Request) -> str:
     raise HTTPException(401)
 
 
-async def upload(service: Any, key: str, pieces: "AsyncIterator[bytes] | None" = None) -> Any:
+async def upload(service: Any, key: str) -> Any:
     async def counted() -> AsyncIterator[bytes]:
         for _ in range(3):
             service.sent += len(PIECE)
             yield PIECE
 
     service.sent = 0
-    return await service.call("POST", "/files", {"Idempotency-Key": key}, pieces or counted())
+    return await service.call("POST", "/files", {"Idempotency-Key": key}, counted())
 
 
 def test_stranger_is_refused_before_the_upload(start: Start, kind: str) -> None:
@@ -72,38 +72,35 @@ def test_dependency_cannot_hide_a_413(start: Start, kind: str, monkeypatch: Any)
     assert service.wait_for(upload(service, new_key()))[0] == 413
 
 
-def test_stalled_upload_keeps_nobody_waiting(start: Start) -> None:
-    service = start("fastapi", principal=Depends(signer))
-    service.app.post("/files")(size_of)
+def test_dependency_gets_the_body_in_its_only_run(start: Start, kind: str) -> None:
+    runs = []
 
-    async def after_another_upload() -> AsyncIterator[bytes]:
-        anyio.to_thread.current_default_thread_limiter().total_tokens = 1
-        assert (await asyncio.create_task(upload(service, new_key())))[0] == 200
-        yield PIECE * 3
-
-    assert service.wait_for(upload(service, new_key(), after_another_upload()))[0] == 200
-
-
-def test_dependency_holds_nothing_during_the_upload(start: Start, kind: str) -> None:
-    held: "list[str]" = []
-
-    async def connection() -> AsyncIterator[None]:
-        held.append("connection")
-        try:
-            yield
-        finally:
-            held.pop()
-
-    async def principal(request: Request, _: None = Depends(connection)) -> str:
+    async def principal(request: Request) -> str:
+        runs.append(request)
         return await signer(request)
-
-    async def pieces() -> AsyncIterator[bytes]:
-        assert not held
-        yield PIECE * 3
 
     service = start(kind, principal=Depends(principal))
     service.app.post("/files")(size_of)
-    assert service.wait_for(upload(service, new_key(), pieces()))[0] == 200
+    assert (service.wait_for(upload(service, new_key()))[0], len(runs)) == (200, 1)
+
+
+def test_uploads_do_not_deadlock_over_a_connection(start: Start) -> None:
+    pool: "list[anyio.Lock]" = []
+
+    async def principal(request: Request) -> str:
+        async with pool[0]:
+            return await signer(request)
+
+    service = start("fastapi", principal=Depends(principal))
+    service.app.post("/files")(size_of)
+
+    async def three_uploads() -> "list[int]":
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 1
+        pool.append(anyio.Lock())
+        responses = await asyncio.gather(*(upload(service, new_key()) for _ in range(3)))
+        return [status for status, _, _ in responses]
+
+    assert service.wait_for(three_uploads()) == [200] * 3
 
 
 def test_handler_of_the_refusal_can_read_the_stream(start: Start, kind: str) -> None:

@@ -11,7 +11,7 @@ from anyio.lowlevel import checkpoint
 from starlette.background import BackgroundTask, BackgroundTasks
 from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import UploadFile
-from starlette.requests import ClientDisconnect, Request
+from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
 
@@ -88,32 +88,6 @@ def recorded_on_demand(request: Request, record: Callable[[], Awaitable[Recordin
         return await copy.receive()
 
     return Request(request.scope, receive)
-
-
-class Trial:
-    """Inside its block, reading the body fails as if the client had left, and sets needs_body.
-
-    The block's error is then suppressed. Code that keeps the request can read the body afterwards.
-    """
-
-    def __init__(self, request: Request, record: Callable[[], Awaitable[Recording]]) -> None:
-        self.request = recorded_on_demand(request, self._record_if_over)
-        self.needs_body = False
-        self._record = record
-        self._is_over = False
-
-    def __enter__(self) -> Trial:
-        return self
-
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
-        self._is_over = True
-        return self.needs_body and isinstance(error, Exception)
-
-    async def _record_if_over(self) -> Recording:
-        if self._is_over:
-            return await self._record()
-        self.needs_body = True
-        raise ClientDisconnect
 
 
 def has_short_body(request: Request) -> bool:
