@@ -30,6 +30,10 @@ test("the README's listener ends a process whose client has served a key", () =>
   assert.deepEqual([status, stdout, stderr], [1, '', '']);
 });
 
+test("a process survives a lost client with the upgrading page's listener", () => {
+  assert.equal(loseLock("the upgrading page's listener").stdout, 'survived\n');
+});
+
 test('a connection that breaks in pool.query() of a second pool fails only its request', async (t) => {
   const pools = [new pg.Pool(), new pg.Pool()].map((pool) => pool.on('error', () => {}));
   t.after(() => Promise.all(pools.map((pool) => pool.end())));

@@ -13,6 +13,10 @@ const options = { principal: () => 42, keyFormat: 'text', maxBodyValues: 1000, a
 /** @type {Record<string, () => unknown>} */
 const SET_UPS = {
   'protect()': () => protect(pool, options),
+  "the upgrading page's listener"() {
+    protect(pool, options);
+    new Function('pool', example('node-survive-loss'))(pool);
+  },
   'idempotency()': () => idempotency(pool, options),
   async 'connectKnex()'() {
     const { default: knex } = await import('knex');
