@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from java_services import BUILD, serving
+from java_services import BUILD, forget_warnings, serving
 from trial import Trial, expect_fresh, new_key
 
 VIEWS = ["interceptor", "filter", "nothing"]
@@ -47,6 +47,8 @@ class Route:
     def __init__(self, t: Trial, view: str, handler: str) -> None:
         self.t = t
         self.path = f"/{view}/member/{handler}"
+        forget_warnings(t)
+        self.first_log_line = len(t.log_lines())
 
     def with_key(self, form: str = "") -> Outcome:
         return self._post(form, new_key())
@@ -61,7 +63,7 @@ class Route:
 
     def log(self) -> str:
         starts = f"POST {self.path} ", f"POST {self.path}:"
-        lines = self.t.log_lines()
+        lines = self.t.log_lines()[self.first_log_line :]
         return "\n".join(line for line in lines if any(start in line for start in starts))
 
     def _post(self, form: str, key: str) -> Outcome:
@@ -227,6 +229,14 @@ def test_healthy_route_is_warned_once_with_a_way_out(t: Trial, handler: str, top
     assert f" pgidempotency.{topic} " in warning
     assert "Ignore this warning if" in warning
     assert f"set logging.level.pgidempotency.{topic}=error" in warning
+
+
+def test_warning_comes_once_per_handler_not_once_per_path(t: Trial) -> None:
+    paths = "form/tea", "form/coffee", "checked/tea", "checked/coffee"
+    routes = [Route(t, "interceptor", path) for path in paths]
+    for route in routes:
+        assert route.with_key("name=good").status == 200
+    assert [route.log().count(PLAIN_OBJECT) for route in routes] == [1, 0, 1, 0]
 
 
 def test_logging_settings_silence_a_warning(t: Trial) -> None:

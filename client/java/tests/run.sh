@@ -21,6 +21,7 @@ run_on_spring_boot() { # SOURCE: Spring reads class files, so java cannot run th
 tests/support/packages.sh python3-pytest
 "$apps/java/build.sh" "$work/java"
 "$apps/java/boot/build.sh" "$work/java"
+javac -proc:none -d "$work/java/boot" -cp "$work/java/boot/*" "$here/WarningMemory.java"
 start_protocol_server test "${INSTALLATION:-extension}"
 hand_over_to_pytest
 if [ "${1:-}" = released ]; then

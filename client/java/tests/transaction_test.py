@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from client import Response
-from java_services import BUILD, JAVA, ROOT, Service, serving
+from java_services import BUILD, JAVA, ROOT, Service, forget_warnings, serving
 from proxy import LOSE_REPLY
 from script import KILL_AT_COMMIT, ORDER, at_commit, failure, insert, notice, script, write
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
@@ -32,6 +32,7 @@ def trial(service: Service) -> Iterator[Trial]:
     with service.trial() as t:
         t.execute("CREATE TABLE public.items (id uuid PRIMARY KEY, name text UNIQUE, version int)")
         t.execute("GRANT ALL ON items TO service")
+        forget_warnings(t)
         yield t
         t.execute("DROP TABLE items")
 

@@ -103,7 +103,7 @@ final class AtomicExchange {
       response.sendError(400); // as the container does for a form that it cannot parse
     } finally {
       if (transaction.wasSuspended()) {
-        events.warn(Warning.OUTSIDE_WORK);
+        events.warn(transaction.handler(), Warning.OUTSIDE_WORK);
       }
     }
     if (response.isTruncated()) {
@@ -132,7 +132,9 @@ final class AtomicExchange {
               + ". Change a copy for the response, or save it through a repository. If a getter"
               + " assigns a default, return the default without assigning it.");
     }
-    attempt.transaction().prepareSuccess().forEach(events::warn);
+    for (Warning warning : attempt.transaction().prepareSuccess()) {
+      events.warn(attempt.transaction().handler(), warning);
+    }
     return attempt.commit(outcome);
   }
 
@@ -149,7 +151,7 @@ final class AtomicExchange {
               + " is rolled back. Fall back inside the handler, before anything has failed in the"
               + " transaction, or remove @IdempotentTransaction from this route.");
     }
-    events.warn(Warning.SUCCESS_AFTER_EXCEPTION);
+    events.warn(attempt.transaction().handler(), Warning.SUCCESS_AFTER_EXCEPTION);
     return Reply.UNCHANGED;
   }
 

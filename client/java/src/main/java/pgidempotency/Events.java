@@ -56,8 +56,8 @@ final class Events {
     log.missedCallbacks(action, claim, sender);
   }
 
-  void warn(Warning warning) {
-    log.warn(action, warning);
+  void warn(String handler, Warning warning) {
+    log.warn(action, handler, warning);
   }
 
   void closeFailed(Failure failure) {

@@ -15,7 +15,7 @@ final class Log {
 
   private final Set<String> warnings = ConcurrentHashMap.newKeySet();
   // Healthy routes get these warnings too, so one kind must not use up the memory of the others.
-  private final Map<Warning, Set<String>> warnedRoutes = new ConcurrentHashMap<>();
+  private final Map<Warning, Set<String>> warnedHandlers = new ConcurrentHashMap<>();
 
   void failure(String action, String what, Exception error) {
     LOGGER.log(Level.ERROR, action + ": " + what + ": " + error.getMessage(), error);
@@ -42,12 +42,12 @@ final class Log {
     LOGGER.log(Level.ERROR, line.formatted(action, idsOf(claim, sender)));
   }
 
-  void warn(String action, Warning warning) {
-    String route = routeOf(action);
-    Set<String> routes =
-        warnedRoutes.computeIfAbsent(warning, key -> ConcurrentHashMap.newKeySet());
-    if (routes.size() < MAX_WARNINGS && routes.add(route)) {
-      System.getLogger(warning.logger()).log(Level.WARNING, route + " " + warning.text());
+  /** Warns once per handler, and names the first of its paths that needs the warning. */
+  void warn(String action, String handler, Warning warning) {
+    Set<String> handlers =
+        warnedHandlers.computeIfAbsent(warning, key -> ConcurrentHashMap.newKeySet());
+    if (handlers.size() < MAX_WARNINGS && handlers.add(handler)) {
+      System.getLogger(warning.logger()).log(Level.WARNING, routeOf(action) + " " + warning.text());
     }
   }
 

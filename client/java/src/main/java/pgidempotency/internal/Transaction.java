@@ -16,6 +16,9 @@ public interface Transaction extends AutoCloseable {
   /** {@return the transaction's connection, which the caller must not close} */
   Connection connection();
 
+  /** {@return the name of the handler, which is the same for all of its paths} */
+  String handler();
+
   /** {@return the handler's exception, even if the framework has made a response of it, or null} */
   Throwable exception();
 

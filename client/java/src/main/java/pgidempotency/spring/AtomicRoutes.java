@@ -46,6 +46,7 @@ final class AtomicRoutes {
 
   private Transaction begin(HandlerMethod handler) {
     return new SpringTransaction(
+        handler.toString(),
         context.getBean(PlatformTransactionManager.class),
         context
             .getBean(AtomicMethods.class)

@@ -28,6 +28,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
       BootFramework.has("org.hibernate.Session")
           && BootFramework.has("org.springframework.orm.jpa.EntityManagerHolder");
 
+  private final String handler;
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
   private final Set<Warning> warnings = EnumSet.noneOf(Warning.class);
@@ -47,12 +48,16 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   private boolean isLost;
 
   SpringTransaction(
-      PlatformTransactionManager manager, TransactionDefinition definition, DataSource pool) {
+      String handler,
+      PlatformTransactionManager manager,
+      TransactionDefinition definition,
+      DataSource pool) {
     if (TransactionSynchronizationManager.isActualTransactionActive()) {
       throw new IllegalStateException(
           "@IdempotentTransaction cannot commit, because an earlier filter or a test has begun a"
               + " transaction. Remove that transaction for this route.");
     }
+    this.handler = handler;
     this.manager = manager;
     status = manager.getTransaction(definition);
     try {
@@ -223,6 +228,11 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   @Override
   public Connection connection() {
     return connection;
+  }
+
+  @Override
+  public String handler() {
+    return handler;
   }
 
   @Override
