@@ -2,12 +2,21 @@ package shop;
 
 import com.zaxxer.hikari.HikariDataSource;
 import java.io.IOException;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.security.access.prepost.PreAuthorize;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.config.annotation.method.configuration.EnableMethodSecurity;
+import org.springframework.transaction.annotation.Isolation;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestBody;
 import org.springframework.web.bind.annotation.RequestMapping;
@@ -16,6 +25,7 @@ import org.springframework.web.bind.annotation.RestController;
 import org.springframework.web.multipart.MultipartFile;
 import org.springframework.web.servlet.View;
 import org.springframework.web.servlet.view.RedirectView;
+import pgidempotency.Message;
 
 /** The routes that boot_test.py adds to the example. */
 @RestController
@@ -42,6 +52,20 @@ public class MoreRoutes {
   @PostMapping({"/tokens", "/users/{id}/password", "/webhooks/mail"})
   public Map<String, Object> order() {
     return shop.addOrder(new Shop.Order("A"));
+  }
+
+  /** A consumer as in docs/messages.md. Returns the isolation level of each run of its work. */
+  @PostMapping("/consume")
+  @Transactional(rollbackFor = Exception.class, isolation = Isolation.SERIALIZABLE)
+  public List<String> consume(@RequestParam String id) throws SQLException {
+    var levels = new ArrayList<String>();
+    var jdbc = new JdbcTemplate(pool);
+    Connection connection = DataSourceUtils.getConnection(pool);
+    var message = new Message("billing", id, Duration.ofDays(30));
+    message.handleOnce(
+        connection,
+        () -> levels.add(jdbc.queryForObject("SHOW transaction_isolation", String.class)));
+    return levels;
   }
 
   @PostMapping("/future")

@@ -84,6 +84,12 @@ def test_failed_checkout_leaves_no_order_and_a_free_key(t: Trial) -> None:
     assert value("SELECT count(*) FROM orders") == orders + 1
 
 
+def test_consumer_keeps_the_isolation_level_of_its_outer_method(t: Trial) -> None:
+    delivery = f"/consume?id={new_key()}"
+    assert post(t, delivery, key="").json() == ["serializable"]
+    assert post(t, delivery, key="").json() == []
+
+
 def test_spring_security_comes_before_a_replay(t: Trial) -> None:
     expect_fresh(post(t, "/orders", **AN_ORDER))
     expect_fresh(t.post("", "/orders", **AN_ORDER), 401)
