@@ -86,8 +86,7 @@ def trial(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trial]:
         t.execute("DROP TABLE items, members, member_tags")
 
 
-FORMS = [(view, steps) for view in VIEWS for steps in ("simple", "unique")]
-FORMS += [("interceptor", "proxy"), ("interceptor", "proxy,unique"), ("filter", "proxy,unique")]
+FORMS = [(view, "simple") for view in VIEWS] + [("interceptor", "proxy"), ("filter", "proxy")]
 
 
 @pytest.mark.parametrize(("view", "steps"), [*FORMS, ("interceptor", "read_only")])
@@ -104,7 +103,7 @@ def test_valid_form_is_saved(t: Trial, handler: str, view: str, steps: str) -> N
 
 @pytest.mark.parametrize("field", ["tags", "tags[0]"])
 def test_valid_form_saves_its_collection(t: Trial, field: str) -> None:
-    route = Route(t, "interceptor", "form/unique")
+    route = Route(t, "interceptor", "form/simple")
     assert route.either_way(f"name=good&{field}=new") == Outcome(200, ["good v1", "tag new"])
 
 
@@ -170,6 +169,22 @@ def test_remedy_for_a_rejected_form_without_open_in_view(t: Trial) -> None:
     assert repaired.either_way("name=bad") == Outcome(200, [])
     assert repaired.either_way("name=good") == Outcome(200, ["good v1"])
     assert repaired.log() == ""
+
+
+@pytest.mark.parametrize("view", VIEWS)
+def test_remedy_for_a_validator_that_finds_its_own_form(t: Trial, view: str) -> None:
+    route = Route(t, view, "form/unique")
+    assert route.with_key("name=good") == Outcome(303, ["good v1"])
+    assert PLAIN_OBJECT in route.log()
+
+    repaired = Route(t, view, "plain_form/unique")
+    assert repaired.either_way("name=good") == route.without_key("name=good")
+    assert repaired.log() == ""
+
+
+def test_query_before_the_method_sees_an_earlier_write(t: Trial) -> None:
+    route = Route(t, "interceptor", "form/find_or_create")
+    assert route.either_way("name=good") == Outcome(200, ["good v1", "twin"])
 
 
 def test_remedy_for_a_masked_field_behind_the_view_filter(t: Trial) -> None:

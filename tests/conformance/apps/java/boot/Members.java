@@ -170,11 +170,22 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
 
     void validate(String name, Errors errors) {
       auditIf("validator_audit");
+      if (has("find_or_create")) {
+        findOrCreate("twin");
+        findOrCreate("twin");
+      }
       if (has("validator_saves")) {
         rename(name);
       }
       if ((has("unique") && isTaken(name)) || name.equals("bad")) {
         errors.reject("name");
+      }
+    }
+
+    void findOrCreate(String name) {
+      var query = entities.createNativeQuery("SELECT name FROM items WHERE name = ?1");
+      if (query.setParameter(1, name).getResultList().isEmpty()) {
+        items.add(name);
       }
     }
 
@@ -190,6 +201,12 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
   @Component
   static class OuterAspect {
     @Autowired Steps steps;
+
+    /** The application does not start if this matches a final class of ours. */
+    @Around("within(@org.springframework.web.bind.annotation.ControllerAdvice pgidempotency..*)")
+    Object surroundAdvice(ProceedingJoinPoint call) throws Throwable {
+      return call.proceed();
+    }
 
     @Around("execution(* atomic.Members.Handlers.run(..))")
     Object surround(ProceedingJoinPoint call) throws Throwable {

@@ -1,7 +1,6 @@
 package pgidempotency.spring;
 
 import java.util.stream.IntStream;
-import org.hibernate.FlushMode;
 import org.hibernate.Hibernate;
 import org.hibernate.collection.spi.PersistentCollection;
 import org.hibernate.engine.spi.EntityEntry;
@@ -9,9 +8,12 @@ import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.engine.spi.Status;
 
 /**
- * An entity onto which Spring MVC binds a form. Without a key, no transaction is open by then, so
- * neither a validator's query nor the end of a rejected request writes the entity. This class keeps
- * our transaction from writing it. It is loaded only if Hibernate is present.
+ * An entity onto which Spring MVC binds a form. Without a key, no transaction is open by then, so a
+ * rejected request does not write the entity. This class keeps our commit from writing it. It is
+ * loaded only if Hibernate is present.
+ *
+ * <p>A validator's query still flushes the form. If we suspended flushing, a converter that finds
+ * or creates a row would miss its own write, and create the row twice.
  */
 final class BoundForm {
   private final OrmSession owner;
@@ -21,19 +23,14 @@ final class BoundForm {
   private Object[] storedValues;
   private Object[] rejectedSnapshot;
 
-  /** Suspends the session's flush mode, which must be AUTO, until the binding ends. */
   BoundForm(OrmSession owner, SessionImplementor session, Object entityOrProxy) {
     this.owner = owner;
     this.session = session;
     this.entityOrProxy = entityOrProxy;
-    session.setHibernateFlushMode(FlushMode.COMMIT);
   }
 
   void endBinding() {
-    if (isBinding) {
-      isBinding = false;
-      session.setHibernateFlushMode(FlushMode.AUTO);
-    }
+    isBinding = false;
   }
 
   /** Does nothing if the form has already reached the handler. */

@@ -3,6 +3,7 @@ package pgidempotency.spring;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.util.List;
+import org.springframework.aop.framework.AopInfrastructureBean;
 import org.springframework.web.bind.WebDataBinder;
 import org.springframework.web.bind.annotation.ControllerAdvice;
 import org.springframework.web.bind.annotation.InitBinder;
@@ -12,10 +13,10 @@ import org.springframework.web.servlet.config.annotation.WebMvcConfigurer;
 
 /**
  * Tells the transaction when Spring MVC binds a form, and when an exception rejects the form. It
- * changes no binder, and resolves no exception.
+ * changes no binder, and resolves no exception. The application's aspects do not apply to it.
  */
 @ControllerAdvice
-final class FormBinding implements WebMvcConfigurer {
+final class FormBinding implements WebMvcConfigurer, AopInfrastructureBean {
   @InitBinder
   void noteTarget(WebDataBinder binder) {
     SpringTransaction keyed = SpringTransaction.current();

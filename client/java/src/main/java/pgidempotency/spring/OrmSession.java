@@ -11,7 +11,6 @@ import java.util.Set;
 import java.util.function.BiPredicate;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
-import org.hibernate.FlushMode;
 import org.hibernate.collection.spi.PersistentCollection;
 import org.hibernate.engine.spi.EntityEntry;
 import org.hibernate.engine.spi.SessionImplementor;
@@ -85,7 +84,7 @@ final class OrmSession {
 
   /** Holds nothing back if a write is pending, because that write must be seen and saved. */
   Optional<BoundForm> holdForm(Object entity) {
-    if (session.getHibernateFlushMode() != FlushMode.AUTO || hasUnflushedWrite()) {
+    if (hasUnflushedWrite()) {
       return Optional.empty();
     }
     return Optional.of(new BoundForm(this, session, entity));

@@ -323,7 +323,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   @Override
   public void afterCompletion(int outcome) {
-    endBinding(); // the session of an earlier filter lives on
     try {
       isLost = connection.isClosed();
       if (hasOwnTimeout) {
