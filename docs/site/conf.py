@@ -17,7 +17,7 @@ html_static_path = ["site.css"]
 html_css_files = ["site.css"]
 
 root_doc = "index"
-include_patterns = ["index.md", "CONTRIBUTING.md", "docs/**.md", "reference/**.md", "client/*/README.md", "migrations/*/README.md", "tests/bench/README.md"]
+include_patterns = ["index.md", "CONTRIBUTING.md", "docs/**.md", "reference/**.md", "client/README.md", "client/docs/*.md", "client/*/README.md", "migrations/*/README.md", "tests/bench/README.md"]
 exclude_patterns = ["docs/site/**"]
 extensions = ["myst_parser", "breathe"]
 myst_heading_anchors = 3
@@ -55,7 +55,7 @@ def source_links(app, page, source):
     source[0] = re.sub(r"\[([^\[\]]+)\]\(([^)#:\s]+)\.md#([\w-]+)\)", to_anchor, source[0])
     # The README of a package cannot link to the manual, because npm and PyPI show it alone. The site can.
     if page.startswith("client/"):
-        source[0] = re.sub(r"(?<!\[)`(docs/[\w/-]+\.md)`", r"[\1](../../\1)", source[0])
+        source[0] = re.sub(r"(?<!\[)`((?:client/)?docs/[\w/-]+\.md)`", r"[\1](../../\1)", source[0])
 
 
 # Debian 12 ships the script of the theme unbundled. Its import fails in a plain script, and a module does not load from file://.

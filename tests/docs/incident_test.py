@@ -1,4 +1,4 @@
-"""Settles an incident as docs/production.md says, on a stock server with row-level security.
+"""Settles an incident as client/docs/production.md says, on a stock server with row-level security.
 
 CASES is the number of unknown outcomes.
 """

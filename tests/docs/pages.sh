@@ -34,7 +34,7 @@ pages_without_a_place() {
   local page
   while IFS= read -r page; do
     grep -qxE "${page%.md}|.* <${page%.md}>" docs/site/navigation.md || echo "$page: not in docs/site/navigation.md"
-  done < <(find docs -name '*.md' -not -path 'docs/site/*')
+  done < <(find docs client/docs -name '*.md' -not -path 'docs/site/*')
 }
 
 # People read these pages on npm and PyPI, which have no other files.

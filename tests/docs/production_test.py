@@ -16,6 +16,7 @@ from psycopg.errors import InsufficientPrivilege
 from stock_server import ROOT, SUPERUSER, Server, Shop, stock_server
 
 PARTS: list[manual.Part] = manual.parts("docs/production.md")
+PARTS += manual.parts("client/docs/production.md")
 KEY = "6f1d2c3b-4a59-4e68-9b7a-0c1d2e3f4a5b"  # the UUIDv4 of the page
 Start = Callable[..., Service]
 

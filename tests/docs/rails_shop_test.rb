@@ -1,4 +1,4 @@
-# The claims of docs/production.md about the tests of Rails. tests/docs/packages.sh runs them in the
+# The claims of client/docs/production.md about Rails. tests/docs/packages.sh runs them in the
 # application of the README.
 require 'test_helper'
 

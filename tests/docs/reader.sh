@@ -11,6 +11,7 @@
 # shellcheck shell=bash
 
 search_path=$(tests/support/manual.py example setup-search-path)
+quoted_job=$(tests/support/manual.py example readme-cron)
 port=$(free_port)
 project=$PWD
 checkout=$work/pg_idempotency
@@ -137,6 +138,9 @@ is_another_installation() { grep -qE '^migrations/migrate (portable|extension|.*
 # set_up_test.py types the commands that compile and start hello.cpp.
 is_about_hello_cpp() { grep -qE '^g\+\+ .*/hello\.cpp | \./hello &' "$1"; } # FILE
 
+# The README quotes this statement from the set-up, where it runs. set_up_test.py compares the two.
+is_quoted_job() { [ "$(<"$1")" = "$quoted_job" ]; } # FILE
+
 file_name_of() { sed -nE '1s,^(//|#) (\w+\.\w+)$,\2,p' "$1"; } # BLOCK
 
 # Prints a line per part. A subshell, so that a page cannot use the variables of another one.
@@ -148,7 +152,7 @@ paste_page() ( # NAME PART...: the files that manual.py split has written
     name=${part##*/} name=$((10#${name%%_*}))
     IFS= read -r code <"$part" || true
     name="$1, line $name: $code"
-    if is_another_installation "$part" || is_about_hello_cpp "$part"; then continue; fi
+    if is_another_installation "$part" || is_about_hello_cpp "$part" || is_quoted_job "$part"; then continue; fi
     case $part in
       *.heading)
         close_session

@@ -152,6 +152,7 @@ def test_server_has_the_defaults_of_debian(shop: Shop) -> None:
 
 def test_readme_shows_the_lines_of_the_set_up() -> None:
     assert example("readme-extension") == example("setup-extension")
+    assert example("readme-cron") in example("setup-cron")
 
 
 def test_user_of_the_readme_can_be_looked_up_and_erased(shop: Shop) -> None:

@@ -70,7 +70,7 @@ save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$
   commands_of readme-user
   psql_with '-h localhost -U shop_app shop' readme-sql readme-sql-error
 
-  commands_of install-from-source stage-install
+  commands_of install-from-source start-build
   psql_with shop stage-user
   commands_of stage-compile stage-requests
   typed replays 'kill $!; wait'

@@ -23,7 +23,7 @@ WRITES += ["apart", "apart_fails"]
 LISTENERS = ["before_commit", "after_commit", "after_rollback", "listener_reads_upload"]
 ERRORS = ["declined", "checked", "missing", "caught", "returns_400"]
 
-# The steps that a key does change: their status with a key, and their words in docs/limits.md.
+# The steps that a key does change: their status with a key, and their words in the limits.
 EXCEPTIONS = {
     "other_connection": (200, "other connections cannot see your rows"),
     "listener_reads_tenant": (200, "listeners miss their thread-local values"),
@@ -44,6 +44,7 @@ EXCEPTIONS = {
 }
 # No step causes these items of that list, so transaction_test.py and entities_test.py do.
 OTHER_EXCEPTIONS = [
+    "arguments can be lost",
     "the reply to `COMMIT` is lost",
     "A rejected form",
     "A JSON or converted value",
@@ -164,7 +165,7 @@ def test_exception_still_differs(t: Trial, step: str) -> None:
 
 
 def test_limits_list_the_same_exceptions() -> None:
-    limits = (ROOT / "docs/limits.md").read_text()
+    limits = (ROOT / "client/docs/limits.md").read_text()
     section = limits.partition("\n## Spring\n")[2].partition("\n## ")[0]
     items = [" ".join(item.split()) for item in re.findall(r"^- .*(?:\n  .*)*", section, re.M)]
     phrases = [*OTHER_EXCEPTIONS, *(phrase for _, phrase in EXCEPTIONS.values())]

@@ -273,4 +273,6 @@ def test_manual_shows_a_real_report(app):
         "/checkout",
     ):
         proxy.post(path)
-    assert proxy.stop() == (1, report)
+    status, printed = proxy.stop()
+    beginning = report.removesuffix("    ...\n")
+    assert (status, printed[: len(beginning)]) == (1, beginning)

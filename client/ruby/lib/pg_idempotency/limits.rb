@@ -1,4 +1,4 @@
-# The reasons why the gem stops a handler. docs/limits.md lists them.
+# The reasons why the gem stops a handler. client/docs/limits.md lists them.
 require 'pg_idempotency/errors'
 
 class PgIdempotency

@@ -12,7 +12,7 @@
 #                              a commit, which may be waiting for a synchronous standby
 #   max_body_values            the most names and values in the JSON of a request with a key, by
 #                              default 3,000,000; the other limits on a body scale with it, see
-#                              docs/limits.md
+#                              client/docs/limits.md
 #   create_principals          with false, unknown users get a 401 and are not added to principals
 #   action                     a function that names the operation, by default its method and path
 #   on_event                   gets each Event of a keyed request: kind, action, status, error

@@ -20,9 +20,9 @@ import org.springframework.transaction.annotation.Transactional;
  * transaction manager, or would lose a stricter isolation level that its class declares. A
  * read-only class's level does not apply to the method.
  *
- * <p>With a key, the commit comes after Spring MVC has made the response. docs/limits.md lists what
- * that changes. Hibernate checks {@code OPTIMISTIC_FORCE_INCREMENT} only at the commit, so the
- * response has the old version, and a conflict causes a 503.
+ * <p>With a key, the commit comes after Spring MVC has made the response. client/docs/limits.md
+ * lists what that changes. Hibernate checks {@code OPTIMISTIC_FORCE_INCREMENT} only at the commit,
+ * so the response has the old version, and a conflict causes a 503.
  *
  * <p>A change to an entity while the response is made, such as a masked field, causes a 500 with a
  * key. We cannot tell whether it is intended if an aspect makes it, if it is in a collection or a
