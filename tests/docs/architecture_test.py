@@ -1,5 +1,6 @@
-"""Keeps the paths and the sizes in docs/architecture.md true."""
+"""Keeps the paths and the sizes in docs/architecture.md true, and its map complete."""
 
+import os
 import re
 import subprocess
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ PAGE = (manual.ROOT / "docs/architecture.md").read_text()
 FILES = subprocess.check_output([manual.ROOT / "tests/support/files.sh"], text=True).splitlines()
 NOT_COUNTED = r"schema\.sql$|released/|\.md$|LICENSE$|lock\.json$"
 TEST_OF_A_PACKAGE = r"^client/.*(/tests?/|_test\.go$)"
+SUBJECT = r"extension/(http/)?\w+\.cpp|sql/(portable/)?\w+\.sql|client/tools/doctor/\w+_checks\.cpp"
 
 
 def paths_in(text: str) -> list[str]:
@@ -41,6 +43,11 @@ def missing_paths(page: str) -> list[str]:
     return [path for path in named_paths(page) if not (manual.ROOT / path).exists()]
 
 
+def unnamed_subjects(page: str) -> list[str]:
+    named = {os.path.normpath(path) for path in named_paths(page)}
+    return [file for file in FILES if re.fullmatch(SUBJECT, file) and file not in named]
+
+
 def lines_in(folders: list[str]) -> int:
     def place_of(file: str) -> str:
         return "tests/" if re.search(TEST_OF_A_PACKAGE, file) else file
@@ -58,8 +65,18 @@ def test_each_path_exists() -> None:
 
 @pytest.mark.parametrize("path", ["extension/begin.cpp", "portable/open.sql", "hooks.rb"])
 def test_a_wrong_path_is_found(path: str) -> None:
-    (missing,) = missing_paths(PAGE.replace(f"`{path}`", f"`{path}x`"))
+    (missing,) = missing_paths(PAGE.replace(f"`{path}`", f"`{path}x`", 1))
     assert missing.endswith(f"{path}x")
+
+
+def test_each_subject_is_named() -> None:
+    assert unnamed_subjects(PAGE) == []
+
+
+@pytest.mark.parametrize("path", ["cleanup.cpp", "portable/maintenance.sql", "cleanup_checks.cpp"])
+def test_a_subject_that_the_page_lacks_is_found(path: str) -> None:
+    (unnamed,) = unnamed_subjects(PAGE.replace(f"`{path}`", ""))
+    assert unnamed.endswith(path)
 
 
 def test_each_size_is_right_to_a_fifth() -> None:
