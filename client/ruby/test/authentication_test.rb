@@ -25,8 +25,8 @@ class AuthenticationTest < RequestTest
 
   { the_readme_for_rails: [PublicController, Manual.example('rails-controllers')],
     the_readme_for_devise: [DeviseController, Manual.example('rails-devise')],
-    the_generator_for_rails: [PublicController, GENERATED[/idempotent .*authenticated.*\n.*/]],
-    the_generator_for_devise: [DeviseController, GENERATED[/idempotent .*current_user.*\n.*/]] }
+    the_generator_for_rails: [PublicController, GENERATED[/idempotent .*authenticated(?:.+\n)+/]],
+    the_generator_for_devise: [DeviseController, GENERATED[/idempotent .*current_user(?:.+\n)+/]] }
     .each do |name, (parent, line)|
     define_method("test_the_line_of_#{name}_protects_users_and_lets_visitors_in") do
       controller = Class.new(parent)
