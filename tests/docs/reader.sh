@@ -135,9 +135,6 @@ paste_sentence() { # NAME CODE
 # Another way to install is an alternative to the first one of the page, so set_up_test.py gives each a database.
 is_another_installation() { grep -qE '^migrations/migrate (portable|extension|.* --schema) ' "$1"; } # FILE
 
-# set_up_test.py types the commands that compile and start hello.cpp.
-is_about_hello_cpp() { grep -qE '^g\+\+ .*/hello\.cpp | \./hello &' "$1"; } # FILE
-
 # The README quotes this statement from the set-up, where it runs. set_up_test.py compares the two.
 is_quoted_job() { [ "$(<"$1")" = "$quoted_job" ]; } # FILE
 
@@ -152,7 +149,7 @@ paste_page() ( # NAME PART...: the files that manual.py split has written
     name=${part##*/} name=$((10#${name%%_*}))
     IFS= read -r code <"$part" || true
     name="$1, line $name: $code"
-    if is_another_installation "$part" || is_about_hello_cpp "$part" || is_quoted_job "$part"; then continue; fi
+    if is_another_installation "$part" || is_quoted_job "$part"; then continue; fi
     case $part in
       *.heading)
         close_session

@@ -46,27 +46,25 @@ DOCTOR = example("production-doctor").strip() + " --skip cleanup_job"
 HARDEN = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC"
 
 
-class Hello(NamedTuple):
-    """The compiled hello.cpp."""
+class Service(NamedTuple):
+    """The compiled service of docs/getting-started.md."""
 
     folder: Path
     port: str
 
     def order(self, shop: Shop) -> str:
         """Starts the service, and sends the order of the manual. Returns "replay" or the status."""
-        first, *lines = example("stage-requests").replace("8080", self.port).splitlines()
+        first, headers, curl, *_ = example("start-requests").replace("8080", self.port).splitlines()
         start = "exec env " + first.strip("$&")
-        request = "\n".join(line[2:] for line in lines if line.startswith("$ "))
+        request = f"{headers[2:]}\n{curl[2:]}"
         variables = shop.environment(SUPERUSER)
-        with subprocess.Popen(start, shell=True, cwd=self.folder, env=variables) as service:
+        with subprocess.Popen(start, shell=True, cwd=self.folder, env=variables) as process:
             try:
-                wait_until(
-                    lambda: service.poll() is not None or self.is_listening(), "hello listens"
-                )
-                assert service.poll() is None
+                wait_until(lambda: process.poll() is not None or self.is_listening(), "it listens")
+                assert process.poll() is None
                 response = shop.shell(SUPERUSER, request + " --silent")
             finally:
-                service.terminate()
+                process.terminate()
         return "replay" if "Idempotent-Replay: true" in response else response.split()[1]
 
     def is_listening(self) -> bool:
@@ -75,15 +73,14 @@ class Hello(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def hello(tmp_path_factory: pytest.TempPathFactory) -> Hello:
-    folder, port = tmp_path_factory.mktemp("hello"), free_port()
+def service(tmp_path_factory: pytest.TempPathFactory) -> Service:
+    folder, port = tmp_path_factory.mktemp("service"), free_port()
     subprocess.run(["cmake", "--install", BUILD, "--prefix", folder], check=True)
-    source = "client/examples/hello.cpp"
-    (folder / source).parent.mkdir(parents=True)
-    (folder / source).write_text((ROOT / source).read_text().replace("8080", port))
-    variables = os.environ | {"PKG_CONFIG_PATH": str(next(folder.rglob("pkgconfig")))}
-    subprocess.run(example("stage-compile"), shell=True, cwd=folder, env=variables, check=True)
-    return Hello(folder, port)
+    (folder / "main.cpp").write_text(example("start-source").replace("8080", port))
+    (folder / "CMakeLists.txt").write_text(example("start-cmake"))
+    variables = os.environ | {"CMAKE_PREFIX_PATH": str(folder)}  # in place of /usr/local
+    subprocess.run(example("start-compile"), shell=True, cwd=folder, env=variables, check=True)
+    return Service(folder, port)
 
 
 @pytest.fixture(scope="module")
@@ -110,7 +107,6 @@ def set_up(shop: Shop, way: str) -> str:
     if way == "extension-public":
         shop.psql(SUPERUSER, example("notice-schema"))
     shop.create_operators()
-    shop.psql(owner, example("stage-user"))
     return owner
 
 
@@ -125,9 +121,9 @@ def dump_with_backup_role(shop: Shop) -> None:
     shop.shell(SUPERUSER, example("production-dump").replace("shop_owner", "backup"))
 
 
-def assert_that_each_role_can_work(shop: Shop, hello: Hello) -> None:
+def assert_that_each_role_can_work(shop: Shop, service: Service) -> None:
     """The database has the order of the manual. Its key is gone afterwards."""
-    assert hello.order(shop) == "replay"
+    assert service.order(shop) == "replay"
     assert shop.psql("shop_app", "SELECT count(*) FROM orders") == "1"
     assert shop.psql("monitor", example("production-open-cases")) == "0||"
     assert shop.psql("support", example("production-lookup")).startswith("not_found|")
@@ -211,7 +207,7 @@ def test_owner_of_the_database_cannot_change_the_extension(shop: Shop) -> None:
 
 
 @each_kind
-def test_no_superuser_runs_code_of_the_owner(shop: Shop, hello: Hello, way: str) -> None:
+def test_no_superuser_runs_code_of_the_owner(shop: Shop, service: Service, way: str) -> None:
     owner = set_up(shop, way)
     shop.psql("shop_owner", (ROOT / "tests/docs/owner_traps.sql").read_text())
     log = Path(shop.server.folder, "log")
@@ -219,26 +215,26 @@ def test_no_superuser_runs_code_of_the_owner(shop: Shop, hello: Hello, way: str)
     sprung = log.read_text().count("WARNING:  trap")
     assert sprung > 0
 
-    assert hello.order(shop) == "201"
+    assert service.order(shop) == "201"
     shop.shell(owner, example("cpp-check"))
     shop.psql(owner, example("production-keep-cases"))
     shop.psql(owner, example("setup-search-path") + example("erase-a-person"))
     shop.psql(owner, example("packages-stored-secrets") + example("packages-forget-secrets"))
     shop.psql(SUPERUSER, example("monitoring-role"))
-    assert_that_each_role_can_work(shop, hello)
+    assert_that_each_role_can_work(shop, service)
     assert log.read_text().count("WARNING:  trap") == sprung
 
 
 @pytest.mark.parametrize("way", INSTALLATIONS)
-def test_guide_works_from_installation_to_removal(shop: Shop, hello: Hello, way: str) -> None:
+def test_guide_works_from_installation_to_removal(shop: Shop, service: Service, way: str) -> None:
     owner = set_up(shop, way)
     shop.psql(owner, "SELECT idempotency.idempotency_configure('key_format', 'uuid')")
-    assert hello.order(shop) == "201"
+    assert service.order(shop) == "201"
     shop.shell(SUPERUSER, example("production-dump"))
     restore(shop)
     shop.shell(owner, example("cpp-check"))
     assert shop.psql("shop_app", "SELECT idempotency.idempotency_setting('key_format')") == "uuid"
-    assert_that_each_role_can_work(shop, hello)
+    assert_that_each_role_can_work(shop, service)
 
     shop.psql(owner, example("packages-reset-setting"))
     assert shop.psql("shop_app", "SELECT idempotency.idempotency_setting('key_format')") == "uuidv7"
@@ -254,12 +250,12 @@ def test_guide_works_from_installation_to_removal(shop: Shop, hello: Hello, way:
     assert shop.psql("shop_app", left) == "orders"
 
 
-def test_guide_works_after_a_switch_to_the_extension(shop: Shop, hello: Hello) -> None:
+def test_guide_works_after_a_switch_to_the_extension(shop: Shop, service: Service) -> None:
     set_up(shop, "sql-only")
-    assert hello.order(shop) == "201"
+    assert service.order(shop) == "201"
     shop.psql(SUPERUSER, HARDEN)
     shop.shell(SUPERUSER, example("switch-to-extension"))
-    assert_that_each_role_can_work(shop, hello)
+    assert_that_each_role_can_work(shop, service)
 
 
 @each_kind
@@ -274,32 +270,34 @@ def test_role_for_the_doctor_sees_everything(shop: Shop, way: str) -> None:
 
 
 @each_kind
-def test_forced_row_level_security_needs_a_backup_role(shop: Shop, hello: Hello, way: str) -> None:
+def test_forced_row_level_security_needs_a_backup_role(
+    shop: Shop, service: Service, way: str
+) -> None:
     owner = set_up(shop, way)
-    assert hello.order(shop) == "201"
+    assert service.order(shop) == "201"
     policies = example("row-level-security") + example("force-row-level-security")
     shop.psql(owner, example("setup-search-path") + policies)
     assert "row-level security" in shop.shell(SUPERUSER, example("production-dump"), status=1)
     dump_with_backup_role(shop)
     restore(shop)
-    assert hello.order(shop) == "replay"
+    assert service.order(shop) == "replay"
 
 
-def test_partitions_need_a_backup_role(shop: Shop, hello: Hello) -> None:
+def test_partitions_need_a_backup_role(shop: Shop, service: Service) -> None:
     set_up(shop, "extension")
-    assert hello.order(shop) == "201"
+    assert service.order(shop) == "201"
     shop.shell(SUPERUSER, example("partition-the-keys"))
     assert "permission denied" in shop.shell(SUPERUSER, example("production-dump"), status=1)
     dump_with_backup_role(shop)
     restore(shop)
-    assert hello.order(shop) == "replay"
+    assert service.order(shop) == "replay"
 
 
-def test_pg_cron_in_the_database_needs_a_backup_role(tmp_path: Path, hello: Hello) -> None:
+def test_pg_cron_in_the_database_needs_a_backup_role(tmp_path: Path, service: Service) -> None:
     with stock_server() as server:
         shop = Shop(server, tmp_path)
         set_up(shop, "extension")
-        assert hello.order(shop) == "201"
+        assert service.order(shop) == "201"
         shop.shell(SUPERUSER, "sudo pg_conftool set cron.database_name shop")
         shop.shell(SUPERUSER, example("setup-cron-load"))
         shop.psql(SUPERUSER, "CREATE EXTENSION pg_cron; " + example("cron-grant"))
@@ -307,7 +305,7 @@ def test_pg_cron_in_the_database_needs_a_backup_role(tmp_path: Path, hello: Hell
         assert "cron" in shop.shell(SUPERUSER, example("production-dump"), status=1)
         dump_with_backup_role(shop)
         restore(shop)
-        assert hello.order(shop) == "replay"
+        assert service.order(shop) == "replay"
         assert shop.psql("shop_cleaner", "SELECT jobname FROM cron.job") == "idempotency_cleanup"
 
 
@@ -322,24 +320,24 @@ def routines_of(shop: Shop, role: str) -> str:
 
 
 def test_installing_again_repairs_a_restore_with_hardened_defaults(
-    shop: Shop, hello: Hello
+    shop: Shop, service: Service
 ) -> None:
     set_up(shop, "sql-only")
-    assert hello.order(shop) == "201"
+    assert service.order(shop) == "201"
     shop.shell(SUPERUSER, example("production-dump"))
     shop.shell(SUPERUSER, "dropdb shop; createdb shop --owner shop_owner")
     shop.psql("shop_owner", HARDEN)
     shop.shell("shop_owner", "pg_restore --dbname shop shop.dump")
-    assert hello.order(shop) == "500"
+    assert service.order(shop) == "500"
     assert "idempotency_app lacks EXECUTE" in shop.shell(SUPERUSER, DOCTOR, status=2)
     assert "superuser" not in shop.shell(SUPERUSER, example("sql-only-check"))
-    assert_that_each_role_can_work(shop, hello)
+    assert_that_each_role_can_work(shop, service)
 
 
 @each_kind
 @pytest.mark.parametrize("remedy", ["installation", "doctor"])
 def test_repair_gives_each_role_what_it_had_and_no_more(
-    shop: Shop, hello: Hello, way: str, remedy: str
+    shop: Shop, service: Service, way: str, remedy: str
 ) -> None:
     owner = set_up(shop, way)
     before = [routines_of(shop, role) for role in ("shop_app", "shop_cleaner")]
@@ -357,8 +355,8 @@ def test_repair_gives_each_role_what_it_had_and_no_more(
         shop.psql(owner, "\n".join(line for line in report if line.startswith(" ")))
     assert [routines_of(shop, role) for role in ("shop_app", "shop_cleaner")] == before
     assert routines_of(shop, "support") == of_support
-    assert hello.order(shop) == "201"
-    assert_that_each_role_can_work(shop, hello)
+    assert service.order(shop) == "201"
+    assert_that_each_role_can_work(shop, service)
 
 
 def test_service_that_installs_at_its_start_survives_a_revoked_function(shop: Shop) -> None:

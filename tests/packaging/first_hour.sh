@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Two newcomers, each with a fresh Debian, type the manual word by word as ordinary users. The first follows
-# docs/getting-started.md to a restored dump. The second follows README.md, the installation, and the first screens for C++,
+# docs/getting-started.md to a restored dump. The second follows README.md, the installation, and the first screens for
 # Node and Python. Prints each command with its time.
 # Called by tests/run.sh, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
@@ -70,10 +70,7 @@ save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$
   commands_of readme-user
   psql_with '-h localhost -U shop_app shop' readme-sql readme-sql-error
 
-  commands_of install-from-source start-build
-  psql_with shop stage-user
-  commands_of stage-compile stage-requests
-  typed replays 'kill $!; wait'
+  commands_of install-from-source
 
   typed 'dropdb --force shop' 'sudo apt-get install -y nodejs npm' \
     'mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .'
