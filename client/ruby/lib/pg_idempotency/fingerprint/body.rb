@@ -5,6 +5,7 @@ require 'pg_idempotency/fingerprint/field_search'
 require 'pg_idempotency/fingerprint/form_lines'
 require 'pg_idempotency/fingerprint/input'
 require 'pg_idempotency/fingerprint/multipart'
+require 'pg_idempotency/fingerprint/run'
 
 class PgIdempotency
   class Body
@@ -111,7 +112,7 @@ class PgIdempotency
       return [] unless @input.match?(/&#{letters}=[^&]/, (3 * name.bytesize) + 3, first: '&')
       raise TooLarge if is_too_long
 
-      urlencoded_bytes.scan(/(?:\A|&)#{letters}=([^&]*+)/).map do |(value)|
+      urlencoded_bytes.scan(/(?:\A|&)#{letters}=(#{Run.of(/[^&]/)})/).map do |(value)|
         Multipart.unescape(value.tr('+', ' '))
       end
     end

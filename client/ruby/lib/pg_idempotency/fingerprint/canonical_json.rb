@@ -6,6 +6,7 @@ require 'strscan'
 require 'pg_idempotency/fingerprint/body_limits'
 require 'pg_idempotency/fingerprint/canonical_number'
 require 'pg_idempotency/fingerprint/json_counter'
+require 'pg_idempotency/fingerprint/run'
 
 class PgIdempotency
   class CanonicalJson
@@ -14,9 +15,11 @@ class PgIdempotency
     DEPTH_MAX = 1000
     COPIED_MAX = 4096 # see enclose
     CACHED_ESCAPES_MAX = 20_000
-    # A pattern needs memory for each repetition, unless it repeats one character possessively. So
-    # each repeated group has a bound, and long strings are read in parts.
-    SPACE = /[ \t\r\n]*+/
+    # A pattern needs memory for each repetition, unless it is a Run. So each repeated group has a
+    # bound, and long strings are read in parts.
+    SPACE = Run.of(/[ \t\r\n]/)
+    DIGITS = Run.of(/[0-9]/)
+    TEXT = Run.of(/[^"\\\x00-\x1f]/)
     # These patterns skip the space before a value, so the scanner then stands at the value's start.
     OBJECT_START = /\{#{SPACE}/
     ARRAY_START = /\[#{SPACE}/
@@ -25,8 +28,8 @@ class PgIdempotency
     OBJECT_END = /#{SPACE}\}/
     ARRAY_END = /#{SPACE}\]/
     LITERAL = /true|false|null/
-    NUMBER = /-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][+-]?[0-9]++)?/
-    PART_OF_STRING = %r{(?>(?:[^"\\\x00-\x1f]++|\\["\\/bfnrt]|\\u\h{4}){1,1000})}
+    NUMBER = /-?(?:0|[1-9]#{DIGITS})(?:\.[0-9]#{DIGITS})?(?:[eE][+-]?[0-9]#{DIGITS})?/
+    PART_OF_STRING = %r{(?>(?:[^"\\\x00-\x1f]#{TEXT}|\\["\\/bfnrt]|\\u\h{4}){1,1000})}
     STRING = /"#{PART_OF_STRING}*+"/ # kept because version 1.3 had this constant
     NEEDS_ESCAPE = /["\\\x00-\x1f]/
     ESCAPE = /\\u[dD][89abAB]\h\h\\u\h{4}|\\u\h{4}|\\./ # the escape of one character
@@ -36,13 +39,13 @@ class PgIdempotency
 
     # These patterns match values that are already canonical, as most are. A decimal is canonical if
     # it has at most 15 digits, no zero at its end, and is not below 0.000001.
-    PLAIN_STRING = /"[^"\\\x00-\x1f]*+(?:"|(?>(?:\\["\\bfnrt][^"\\\x00-\x1f]*+){1,200})")/
+    PLAIN_STRING = /"#{TEXT}(?:"|(?>(?:\\["\\bfnrt]#{TEXT}){1,200})")/
     PLAIN_INTEGER = /0|-?[1-9][0-9]{0,14}/
-    PLAIN_DECIMAL = /-?(?![0-9.]{17}|0\.0{6})(?:0|[1-9][0-9]*+)\.[0-9]++(?<!0)/
+    PLAIN_DECIMAL = /-?(?![0-9.]{17}|0\.0{6})(?:0|[1-9]#{DIGITS})\.[0-9]#{DIGITS}(?<!0)/
     PLAIN_VALUE = /#{PLAIN_STRING}|(?:#{PLAIN_INTEGER}|#{PLAIN_DECIMAL})(?![0-9.eE])|#{LITERAL}/
     # A call of the scanner costs more than the bytes that it reads, so these patterns take several
     # tokens at once.
-    PLAIN_MEMBER = /"([^"\\\x00-\x1f]*+)"#{COLON}(#{PLAIN_VALUE})?/
+    PLAIN_MEMBER = /"(#{TEXT})"#{COLON}(#{PLAIN_VALUE})?/
     PLAIN_ELEMENTS = /#{PLAIN_VALUE}(?:,#{PLAIN_VALUE}){0,255}/
 
     # Returns the canonical bytes without the members that the pointers name, or nil if there is no

@@ -1,12 +1,15 @@
 # Writes a JSON number in canonical form, which is how ECMAScript prints the nearest double.
+require 'pg_idempotency/fingerprint/run'
+
 class PgIdempotency
   module CanonicalNumber
     SMALL_INTEGER = /\A-?[1-9][0-9]{0,14}\z/
     # String#to_f rounds a number of this length correctly.
     SHORT_DECIMAL = /\A[-.0-9]{1,19}\z/
+    DIGITS = Run.of(/[0-9]/)
     # An exponent of 12 digits is already out of range for any body, so we drop further digits.
-    PARTS = /\A-?(?<whole>[0-9]++)(?:\.(?<fraction>[0-9]++))?
-             (?:[eE](?<sign>[+-]?)0*+(?<exponent>[0-9]{0,12})[0-9]*+)?\z/x
+    PARTS = /\A-?(?<whole>[0-9]#{DIGITS})(?:\.(?<fraction>[0-9]#{DIGITS}))?
+             (?:[eE](?<sign>[+-]?)#{Run.of(/0/)}(?<exponent>[0-9]{0,12})#{DIGITS})?\z/x
     # No number between two doubles needs more digits to decide which one is nearer.
     DIGITS_MAX = 800
     POINTS = (-330..310)

@@ -1,12 +1,15 @@
 # Looks for one field in an upload that is beyond the BodyLimits, and so keeps none of its parts.
 require 'pg_idempotency/fingerprint/multipart'
+require 'pg_idempotency/fingerprint/run'
 
 class PgIdempotency
   class FieldSearch < Multipart
+    SPACE = Run.of(/[ \t]/)
+
     def initialize(stream, boundary, name)
       super(stream, boundary)
       @name = name
-      @parameter = /;[ \t]*+(?i:name)[ \t]*+=[ \t]*+"?#{Regexp.escape(name)}(?![^"; \t\r])/
+      @parameter = /;#{SPACE}(?i:name)#{SPACE}=#{SPACE}"?#{Regexp.escape(name)}(?![^"; \t\r])/
     end
 
     # Whether the upload has the field with a value.

@@ -1,10 +1,12 @@
 # Converts a form or an upload to the lines of text that the fingerprint covers.
+require 'pg_idempotency/fingerprint/run'
+
 class PgIdempotency
   module FormLines
     ALWAYS_IGNORED = %w[idempotency_key _csrf authenticity_token csrf_token csrfmiddlewaretoken]
                      .map { |name| [name] }.freeze
     BROWSER_ESCAPES = { '%22' => '"', '%0D' => "\r", '%0A' => "\n" }.freeze
-    NUMBERED = /\[[0-9]++\]\z/n
+    NUMBERED = /\[[0-9]#{Run.of(/[0-9]/)}\]\z/n
 
     module_function
 

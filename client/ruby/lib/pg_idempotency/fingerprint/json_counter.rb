@@ -2,14 +2,18 @@
 
 # Checks JSON against the BodyLimits by its brackets and quotes, without building any value.
 require 'strscan'
+require 'pg_idempotency/fingerprint/run'
 
 class PgIdempotency
   class JsonCounter
-    START = /[ \t\r\n]*+(?=[\[{"])/
-    ENDING = /[ \t\r\n]*+\z/
+    SPACE = Run.of(/[ \t\r\n]/)
+    TEXT = Run.of(/[^"\\]/)
+    NO_MARK = /[^"\\\[\]{},:]/
+    START = /#{SPACE}(?=[\[{"])/
+    ENDING = /#{SPACE}\z/
     # A pattern needs memory for each repetition of a group, so long texts are skipped in parts.
-    IN_STRING = /(?:[^"\\]++|\\.){1,1000}/m
-    BETWEEN_MARKS = /(?:[^"\\\[\]{},:]++|"[^"\\]*+"|\\.){1,1000}/m
+    IN_STRING = /(?:[^"\\]#{TEXT}|\\.){1,1000}/m
+    BETWEEN_MARKS = /(?:#{NO_MARK}#{Run.of(NO_MARK)}|"#{TEXT}"|\\.){1,1000}/m
     DEPTH_CHANGES = { '[' => 1, '{' => 1, ',' => 0, ':' => 0, ']' => -1, '}' => -1 }.freeze
 
     # Returns false if the count shows that the bytes are not one value, as with CSV or lines of
