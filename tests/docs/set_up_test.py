@@ -47,7 +47,7 @@ HARDEN = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC"
 
 
 class Service(NamedTuple):
-    """The compiled service of docs/getting-started.md."""
+    """A service that is built and started as in docs/getting-started.md."""
 
     folder: Path
     port: str
@@ -72,15 +72,20 @@ class Service(NamedTuple):
             return probe.connect_ex(("127.0.0.1", int(self.port))) == 0
 
 
-@pytest.fixture(scope="module")
-def service(tmp_path_factory: pytest.TempPathFactory) -> Service:
-    folder, port = tmp_path_factory.mktemp("service"), free_port()
+def build(folder: Path, source: str) -> Service:
+    """Compiles this main.cpp as the tutorial does."""
+    port = free_port()
     subprocess.run(["cmake", "--install", BUILD, "--prefix", folder], check=True)
-    (folder / "main.cpp").write_text(example("start-source").replace("8080", port))
+    (folder / "main.cpp").write_text(source.replace("8080", port))
     (folder / "CMakeLists.txt").write_text(example("start-cmake"))
     variables = os.environ | {"CMAKE_PREFIX_PATH": str(folder)}  # in place of /usr/local
     subprocess.run(example("start-compile"), shell=True, cwd=folder, env=variables, check=True)
     return Service(folder, port)
+
+
+@pytest.fixture(scope="module")
+def service(tmp_path_factory: pytest.TempPathFactory) -> Service:
+    return build(tmp_path_factory.mktemp("service"), example("start-source"))
 
 
 @pytest.fixture(scope="module")
@@ -158,6 +163,14 @@ def test_user_of_the_readme_can_be_looked_up_and_erased(shop: Shop) -> None:
     lookup = "SELECT outcome FROM idempotency.idempotency_lookup('42', 'order-7')"
     assert shop.psql("support", lookup) == "completed"
     assert shop.psql(SUPERUSER, "SELECT erased FROM idempotency.idempotency_erase('42')") == "1"
+
+
+def test_hello_cpp_can_replace_the_tutorials_source(shop: Shop, tmp_path: Path) -> None:
+    hello = build(tmp_path, (ROOT / "client/examples/hello.cpp").read_text())
+    owner = set_up(shop, "extension")
+    assert hello.order(shop) == "401"
+    shop.psql(owner, example("stage-user"))
+    assert [hello.order(shop), hello.order(shop)] == ["201", "replay"]
 
 
 @each_kind
