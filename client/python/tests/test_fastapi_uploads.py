@@ -6,7 +6,7 @@ from typing import Any, AsyncIterator, Callable
 import anyio
 import pytest
 from database import new_key
-from fastapi import Depends, HTTPException, Request, Response
+from fastapi import Body, Depends, HTTPException, Request, Response
 
 from pg_idempotency._fingerprint import bodies
 
@@ -36,14 +36,15 @@ async def signer(request: Request) -> str:
     raise HTTPException(401)
 
 
-async def upload(service: Any, key: str) -> Any:
+async def upload(service: Any, key: str, pieces: "AsyncIterator[bytes] | None" = None) -> Any:
     async def counted() -> AsyncIterator[bytes]:
         for _ in range(3):
             service.sent += len(PIECE)
             yield PIECE
 
     service.sent = 0
-    return await service.call("POST", "/files", {"Idempotency-Key": key}, counted())
+    headers = {"Idempotency-Key": key, "Content-Type": "application/octet-stream"}
+    return await service.call("POST", "/files", headers, pieces or counted())
 
 
 def test_stranger_is_refused_before_the_upload(start: Start, kind: str) -> None:
@@ -70,6 +71,21 @@ def test_dependency_cannot_hide_a_413(start: Start, kind: str, monkeypatch: Any)
     service = start(kind, principal=Depends(signer))
     service.app.post("/files")(size_of)
     assert service.wait_for(upload(service, new_key()))[0] == 413
+
+
+def test_stalled_upload_of_a_declared_body_keeps_nobody_waiting(start: Start) -> None:
+    service = start("fastapi", principal=Depends(signer))
+
+    @service.app.post("/files")
+    def store(file: bytes = Body()) -> int:
+        return len(file)
+
+    async def after_another_upload() -> AsyncIterator[bytes]:
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 1
+        assert (await asyncio.create_task(upload(service, new_key())))[0] == 200
+        yield PIECE * 3
+
+    assert service.wait_for(upload(service, new_key(), after_another_upload()))[0] == 200
 
 
 def test_dependency_gets_the_body_in_its_only_run(start: Start, kind: str) -> None:
