@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
-from typing import Any, AsyncIterator, Awaitable, Callable, ContextManager
+from typing import Any, AsyncIterator, Callable, ContextManager
 
 from anyio.lowlevel import checkpoint
 from starlette.background import BackgroundTask, BackgroundTasks
@@ -76,18 +76,43 @@ class Recording:
         return Request(self._request.scope, receive)
 
 
-def recorded_on_demand(request: Request, record: Callable[[], Awaitable[Recording]]) -> Request:
-    """The same request, which calls record() only when somebody reads its body."""
-    copy: Request | None = None
+class LazyRecording:
+    """A Recording that begins when somebody first needs the body. close_later() then gets it."""
 
-    async def receive() -> Message:
-        nonlocal copy
-        if copy is None:
-            await checkpoint()  # is_disconnected() cancels its call, and must not begin a recording
-            copy = (await record()).again()
-        return await copy.receive()
+    def __init__(self, request: Request, close_later: Callable[[Body], None]) -> None:
+        self._request = request
+        self._close_later = close_later
+        self._recording: Recording | None = None
 
-    return Request(request.scope, receive)
+    @property
+    def has_begun(self) -> bool:
+        return self._recording is not None
+
+    async def whole(self) -> Recording:
+        """Reads what the client has not yet sent. Raises TooLarge."""
+        if self._recording is None:
+            self._recording = Recording(self._request)
+            self._close_later(self._recording.body)
+        await self._recording.read()
+        return self._recording
+
+    def check(self) -> None:
+        """Raises the error of a failed recording, which the application may have caught."""
+        if self._recording is not None and self._recording.error is not None:
+            raise self._recording.error
+
+    def copy_of_request(self) -> Request:
+        """The same request. The recording begins only if somebody reads its body."""
+        copy: Request | None = None
+
+        async def receive() -> Message:
+            nonlocal copy
+            if copy is None:
+                await checkpoint()  # is_disconnected() cancels its call, and must record nothing
+                copy = (await self.whole()).again()
+            return await copy.receive()
+
+        return Request(self._request.scope, receive)
 
 
 def has_short_body(request: Request) -> bool:
