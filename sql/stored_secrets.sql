@@ -206,20 +206,24 @@ DECLARE
     '|/[^/ ]*[0-9][A-Za-z]+[0-9]+[A-Za-z]+[0-9]'
     '|/(?=[^/ ]*[a-z][A-Z][0-9][^/ 0-9])[^/ ]{32})';
   a_percent_sign constant text := '/%(?=[/ ]|$)';
+  a_secret_word constant text := $re$token|secret|passw|credential|\mkeys?\M|api.?key|invit$re$;
   route text;
   outline text;
   -- These are SQL expressions about the row k.
   bare text;
+  without_ids text;
   fits text;
   has_ids text;
   has_response constant text :=
     $sql$k.state = 'completed' AND k.response_body <> '{"one_time_secret": true}'$sql$;
   has_token text;
-  is_reported text;
+  reasons text;
+  shows_secret text;
   holds_secret text;
   can_change text;
 
   is_stored boolean;
+  means_all boolean;
   means_ids boolean;
   principals uuid[] := '{NULL}'; -- null stands for all principals at once
   principal uuid;
@@ -250,33 +254,41 @@ BEGIN
   -- A quick test that spares most rows of other routes the regular expressions.
   outline := '%' || regexp_replace(route COLLATE "C", '[^A-Za-z0-9/ ]+', '%', 'g');
   bare := format($sql$regexp_replace(k.action COLLATE "C", %L, '')$sql$, rules ->> 'labels');
-  has_ids := format($sql$%L IN (%2$s, regexp_replace(%2$s, %L, '/*', 'g'))$sql$,
-    route, bare, a_sure_id || (rules ->> 'an_id'));
+  without_ids := format($sql$regexp_replace(%s, %L, '/*', 'g')$sql$,
+    bare, a_sure_id || (rules ->> 'an_id'));
+  has_ids := format('%L IN (%s, %s)', route, bare, without_ids);
   fits := format($sql$k.action LIKE %L AND (%s
     OR %L IN (regexp_replace(%4$s, %5$L, '/*', 'g'), regexp_replace(%4$s, %6$L, '/*', 'g')))$sql$,
     outline, has_ids, route, bare, rules ->> 'a_hidden_segment', rules ->> 'an_id');
   has_token := format('k.action COLLATE "C" ~ %L', rules ->> 'a_token');
-  is_reported := format($sql$(%s OR %s AND %s <> '{}')$sql$,
-    has_token, has_response, rules ->> 'reasons_of_row');
+  reasons := rules ->> 'reasons_of_row';
+  -- The name is left out, because it is the same for each route that the pattern fits.
+  shows_secret := format($sql$(%s OR %s AND array_remove(%s, %L) <> '{}')$sql$,
+    has_token, has_response, reasons, 'the name of the action');
 
-  -- A pattern can fit several routes, so we remove what the search would report. But the caller may
-  -- know of other secrets. So we also remove all responses of an action that is given in full, of a
-  -- pattern with "%", and of paths with plain ids, unless only the other paths have had secrets.
+  -- A pattern can fit several routes, so we remove the responses that show a secret. But the caller
+  -- may know of other secrets. So we also remove those of an action that is given in full, and of
+  -- paths with plain ids, unless only the other paths have had secrets. And we remove all, if the
+  -- pattern has a "%", names a secret, or fits a single route that the search reports.
   EXECUTE format($query$
     WITH fitting AS NOT MATERIALIZED (
-      SELECT %s AS has_ids, k.response_body = '{"one_time_secret": true}' OR %s AS has_had_secret
+      SELECT %s AS route, %s AS has_ids, %s AND %s <> '{}' OR %s AS is_reported,
+        k.response_body = '{"one_time_secret": true}' OR %s AS has_had_secret
       FROM %s AS k WHERE %s)
     SELECT EXISTS (TABLE fitting),
+      $1 OR (SELECT count(DISTINCT route) = 1 FROM fitting)
+        AND EXISTS (SELECT FROM fitting WHERE is_reported),
       NOT EXISTS (SELECT FROM fitting WHERE NOT has_ids AND has_had_secret)
         OR EXISTS (SELECT FROM fitting WHERE has_ids AND has_had_secret)$query$,
-    has_ids, is_reported, keys, fits)
-  INTO is_stored, means_ids;
+    without_ids, has_ids, has_response, reasons, has_token, shows_secret, keys, fits)
+  INTO is_stored, means_all, means_ids
+  USING action COLLATE "C" ~ a_percent_sign OR route COLLATE "C" ~* a_secret_word;
   IF NOT is_stored THEN
     RAISE WARNING 'no stored key has this action' USING
       HINT = 'Pass an action as it is stored, or as idempotency_stored_secrets prints it.';
   END IF;
   holds_secret := format('%s AND (%s AND (%L OR %L AND %s) OR %s)',
-    fits, has_response, action COLLATE "C" ~ a_percent_sign, means_ids, has_ids, is_reported);
+    fits, has_response, means_all, means_ids, has_ids, shows_secret);
   -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row.
   -- An unfinished request needs its times and the results of its steps. And a request's path has to
   -- match that of its steps, because that keeps a client from reading them (see sql/labels.sql).
