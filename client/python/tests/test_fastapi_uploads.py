@@ -128,3 +128,31 @@ def test_handler_of_the_refusal_can_read_the_stream(start: Start, kind: str) -> 
         return Response(str(await size_of(request)), 401)
 
     assert service.wait_for(upload(service, new_key()))[2] == b"%d" % SIZE
+
+
+def test_guest_and_handler_share_the_attributes_of_the_request(start: Start, kind: str) -> None:
+    def guest(request: Any) -> str:
+        request.seen_by += ("guest",)
+        return "a visitor with a long id"
+
+    service = start(kind, principal=Depends(stranger), guest=guest)
+
+    class Route(service.app.router.route_class):
+        def get_route_handler(self) -> Any:
+            handle = super().get_route_handler()
+
+            async def with_attribute(request: Any) -> Response:
+                request.seen_by = ("route",)
+                await handle(request)
+                return Response(" ".join(request.seen_by))
+
+            return with_attribute
+
+    @service.app.exception_handler(401)
+    async def refuse(request: Any, error: Exception) -> Response:
+        request.seen_by += ("handler",)
+        return Response(status_code=401)
+
+    service.app.router.route_class = Route
+    service.app.post("/files")(size_of)
+    assert service.wait_for(upload(service, new_key()))[2] == b"route handler guest"

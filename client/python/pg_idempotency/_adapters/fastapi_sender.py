@@ -96,9 +96,12 @@ class Sender:
         """Calls a function of the application, and leaves the body to later readers."""
         if type(self._request) is not Request:  # a copy would lack the members of that subclass
             return await self.ask(function)
+        copy = self._recording.copy_of_request()
+        _copy_attributes(self._request, copy)
         try:
-            return await _awaited(function(self._recording.copy_of_request()))
+            return await _awaited(function(copy))
         finally:
+            _copy_attributes(copy, self._request)
             self._recording.check()
 
     async def _solve(self, dependency: Dependency) -> object:
@@ -116,6 +119,11 @@ class Sender:
             return await dependency.solve(request, self._route.path_format)
         async with threads.admitted():
             return await dependency.solve(request, self._route.path_format)
+
+
+def _copy_attributes(source: Request, target: Request) -> None:
+    """Copies what the application has set. Starlette's own state begins with an underscore."""
+    vars(target).update({name: value for name, value in vars(source).items() if name[0] != "_"})
 
 
 async def _awaited(result: object) -> object:
