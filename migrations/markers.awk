@@ -1,5 +1,6 @@
 # Prints a migration with each of goose's markers in its usual spelling. A line that looks like a
-# marker, but that we cannot follow, becomes "-- +goose ?". Called by files.sh.
+# marker, but that we cannot follow, becomes "-- +goose ?". Called by files.sh, which sets the
+# variable "wanted" to Down if that section is going to run.
 
 BEGIN {
   split("Up,Down,StatementBegin,StatementEnd,NO TRANSACTION,ENVSUB ON,ENVSUB OFF", names, ",")
@@ -24,7 +25,8 @@ function marker_in(line,    name) {
     gsub(/^-- \+goose |[ \t]$/, "", name)
     return name
   }
-  return tolower(line) ~ /^[^a-z0-9]*(--|\/\*|#)[^a-z0-9]*\+[ \t]*goose/ ? "?" : ""
+  # A marker in quotes is only mentioned.
+  return tolower(line) ~ /^[^a-z0-9]*(--|\/\*|#)[^a-z0-9"'`]*\+[ \t]*goose/ ? "?" : ""
 }
 
 {
@@ -34,12 +36,15 @@ function marker_in(line,    name) {
 
   # goose would put in a variable of the environment here, and we would run the text as it is.
   if (marker[NR] ~ /^ENVSUB/) substitution = marker[NR] == "ENVSUB ON" ? NR : 0
-  if (substitution && /\$[{A-Za-z_]/) marker[substitution] = "?"
+  if (marker[NR] ~ /^(Up|Down)$/) is_passed_over = marker[NR] == "Down" && wanted != "Down"
+  if (substitution && !is_passed_over && /\$[{A-Za-z_]/) marker[substitution] = "?"
 
-  # A second Up, or a comment that ends in "goose down", is suspect only if the file has no Down.
+  # A second Up, or a comment that ends in "goose down", is suspect only if a statement follows it
+  # and the file has no Down.
   is_second_up = marker[NR] == "Up" && count["Up"] > 1
   ends_in_down = tolower($0) ~ /--([^a-z0-9]*|.*\+)goose[^a-z0-9]*down[^a-z0-9]*$/
-  if (is_second_up || count["Up"] && ends_in_down) meant_as_down = NR
+  if (is_second_up || count["Up"] && ends_in_down) suspect = NR
+  if ($0 !~ /^[ \t\r]*(--|$)/) meant_as_down = suspect
 }
 
 END {

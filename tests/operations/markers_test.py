@@ -127,6 +127,7 @@ def test_comments_and_remarks_keep_working(application: Application) -> None:
         "-- +goose Up (adds a row)",
         "-- The line +goose Down ends this section. To undo it, run:",
         "--   goose down",
+        '-- "+goose NO TRANSACTION" is not needed',
         "  -- +goose StatementBegin",
         "SELECT 1\n  +goose FROM (SELECT 1 AS goose) AS birds;",
         "-- +goose StatementEnd;",
@@ -135,6 +136,18 @@ def test_comments_and_remarks_keep_working(application: Application) -> None:
         DOWN,
     )
     assert (application.migrate("up").returncode, application.ran()) == (0, ["up"])
+
+
+def test_last_comment_can_mention_a_missing_down(application: Application) -> None:
+    application.write("-- +goose Up", UP, "-- irreversible, so there is no +goose Down")
+    assert (application.migrate("up").returncode, application.ran()) == (0, ["up"])
+
+
+def test_variable_in_down_stops_only_down(application: Application) -> None:
+    down = "INSERT INTO ran VALUES ('${USER}');"
+    application.write("-- +goose Up", UP, "-- +goose Down", "-- +goose ENVSUB ON", down)
+    statuses = [application.migrate(verb).returncode for verb in ("lint", "up", "down")]
+    assert (statuses, application.ran()) == ([0, 0, 1], ["up"])
 
 
 def test_applied_file_does_not_stop_later_ones(application: Application) -> None:
