@@ -59,7 +59,8 @@ public:
     FormLines(std::string_view kind, const IgnoredFields& ignored) : kind_(kind), ignored_(ignored) {}
 
     void add(std::string_view sent_name, std::initializer_list<std::string_view> items) {
-        static const IgnoredFields key_and_csrf_tokens(
+        // NOLINTNEXTLINE(cppcoreguidelines-owning-memory): never destroyed, since requests can run during exit()
+        static const auto& key_and_csrf_tokens = *new IgnoredFields(
             {"/idempotency_key", "/_csrf", "/authenticity_token", "/csrf_token", "/csrfmiddlewaretoken"});
         const std::string name = numbered(without_browser_escapes(sent_name));
         if (key_and_csrf_tokens.matches_form_field(name) || ignored_.matches_form_field(name)) {

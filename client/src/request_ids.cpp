@@ -64,7 +64,8 @@ std::optional<std::string> key_of(const http::Request& request, std::string_view
 std::string savepoint_name(std::size_t level) {
     // The whole process uses one prefix, so that SAVEPOINT and RELEASE have the same SQL text in every request, and
     // their prepared statements can be reused.
-    static const std::string prefix = "\"idempotency " + random_uuid().to_string() + ' ';
+    // NOLINTNEXTLINE(cppcoreguidelines-owning-memory): never destroyed, since requests can run during exit()
+    static const auto& prefix = *new std::string("\"idempotency " + random_uuid().to_string() + ' ');
     return prefix + std::to_string(level) + '"';
 }
 

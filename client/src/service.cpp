@@ -14,7 +14,8 @@ namespace {
 /// have committed already.
 template <typename Tell>
 void tell(Observer* observer, Tell what) noexcept {
-    static Observer standard_error;
+    // NOLINTNEXTLINE(cppcoreguidelines-owning-memory): never destroyed, since requests can run during exit()
+    static Observer& standard_error = *new Observer();
     try {
         what(observer != nullptr ? *observer : standard_error);
     } catch (...) {

@@ -1,6 +1,8 @@
-// A job that joins its own threads and ends, perhaps while its Pool is still logging in. Run by pool_exit_test.py.
+// A job that ends, perhaps while its Pool is still logging in. Run by pool_exit_test.py.
 //
-//     short_job CONNINFO local|global|exit burst|deadline
+//     short_job CONNINFO local|global|exit burst|deadline|worker
+#include <algorithm>
+#include <atomic>
 #include <cstdlib>
 #include <idempotency/pool.hpp>
 #include <optional>
@@ -27,6 +29,27 @@ void miss_deadline(Pool& pool) {
     }
 }
 
+std::atomic<bool> is_exiting = false;
+std::atomic<int> late_loans = 0;
+
+/// Calls exit() during a login, beside a thread that borrows a connection every 10 ms. The status is the number of its
+/// loans after exit() began, which could have met destroyed statics.
+[[noreturn]] void exit_beside_worker(Pool& pool) {
+    std::atexit([] { std::_Exit(std::min(late_loans.load(), 255)); });  // follows the wait for logins
+    {
+        const Loan only_connection(pool);
+        miss_deadline(pool);
+    }
+    std::atexit([] { is_exiting = true; });  // precedes it
+    std::thread([&pool] {
+        for (;; std::this_thread::sleep_for(10ms)) {
+            const Loan loan(pool);
+            late_loans += is_exiting ? 1 : 0;
+        }
+    }).detach();
+    std::exit(0);
+}
+
 }  // namespace
 
 int main(int count, char** words) {
@@ -37,6 +60,9 @@ int main(int count, char** words) {
     std::optional<Pool> local_pool;
     std::optional<Pool>& place = owner == "global" ? global_pool : local_pool;
     Pool& pool = place.emplace(arguments.at(0), 16, PoolOptions{.acquire_timeout = 5min});
+    if (arguments.at(2) == "worker") {
+        exit_beside_worker(pool);
+    }
     if (is_burst) {
         query(pool);
     }

@@ -30,6 +30,9 @@ public:
         return latest_.compare_exchange_strong(seen, made.get()) ? made.release()->value : seen->value;
     }
 
+    /// This process's T, or null if it has not made one.
+    [[nodiscard]] T* find() noexcept { return is_ours(latest_) ? &latest_.load()->value : nullptr; }
+
 private:
     struct Instance {
         pid_t process;

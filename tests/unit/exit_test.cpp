@@ -1,0 +1,34 @@
+// Other threads can still serve requests while exit() destroys static objects, and while it waits for a login.
+#include <gtest/gtest.h>
+
+#include <cstdlib>
+#include <string>
+
+#include "core/http_fingerprint.hpp"
+#include "idempotency/detail/deferred_checks.hpp"
+#include "src/request_ids.hpp"
+
+namespace exit_test {
+
+using namespace idempotency;
+
+std::string results_of_statics() {
+    const CoveredBody form = cover_body("application/x-www-form-urlencoded", "sku=tea&csrf_token=1");
+    return savepoint_name(0) + form.text + detail::deferred_checks_are_missing();
+}
+
+std::string results_before_exit;
+
+[[noreturn]] void compare_during_exit() {
+    // Exit handlers run in reverse order, so this one follows the destructors of all statics that are made later.
+    std::atexit([] { std::_Exit(results_of_statics() == results_before_exit ? 0 : 1); });
+    results_before_exit = results_of_statics();
+    std::exit(2);
+}
+
+TEST(Exit, LeavesWhatRequestsNeed) {
+    GTEST_FLAG_SET(death_test_style, "threadsafe");  // a new process, in which no test has made those statics
+    EXPECT_EXIT(compare_during_exit(), testing::ExitedWithCode(0), "");
+}
+
+}  // namespace exit_test
