@@ -322,6 +322,13 @@ def test_pg_cron_in_the_database_needs_a_backup_role(tmp_path: Path, service: Se
         assert shop.psql("shop_cleaner", "SELECT jobname FROM cron.job") == "idempotency_cleanup"
 
 
+def test_pg_cron_is_not_preloaded_if_its_package_fails(tmp_path: Path) -> None:
+    terminal = 'set +e; sudo() { echo "sudo $1"; [ "$1" != apt-get ]; }\n'
+    with stock_server() as server:
+        said = Shop(server, tmp_path).shell(SUPERUSER, terminal + example("setup-cron-load"), 1)
+    assert said == "sudo apt-get\n"
+
+
 # Hardened databases.
 
 
