@@ -218,3 +218,18 @@ test_that '1.8: database_timeout in the gem' env --chdir "$work/rails" PGDATABAS
   RUBYLIB="$PWD/client/ruby/lib" ruby "$added/options.rb"
 cp "$added/payments.yaml" "$work/shell"
 run_commands "$added/commands"
+
+# Version 1.10 added max_body_values, and bytes and ranges for the results in C++.
+added=$PWD/tests/released/1.10
+new_installation bodies extension
+rows() {
+  compile_with_a_driver "$added/rows.cpp" "$work/rows" idempotency &&
+    PGDATABASE=bodies "$work/rows"
+}
+test_that '1.10: bytes and ranges in C++' rows
+cp "$added/options.mjs" "$work/node"
+test_that '1.10: maxBodyValues in Express' env PGDATABASE=bodies node "$work/node/options.mjs"
+test_that '1.10: max_body_values in Python' env PGDATABASE=bodies PYTHONPATH=client/python \
+  PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
+test_that '1.10: max_body_values in the gem' env --chdir "$work/rails" PGDATABASE=bodies \
+  RUBYLIB="$PWD/client/ruby/lib" ruby "$added/options.rb"
