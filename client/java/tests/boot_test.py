@@ -107,6 +107,7 @@ def test_spring_security_comes_before_a_replay(t: Trial) -> None:
         ("/upload", an_upload(1000), 200, True),
         ("/field?a=1", A_FORM, 200, True),
         ("/field", A_FORM | {"method": "PUT"}, 200, True),
+        ("/field", A_FORM | {"method": "PUT", "body": b"a=1&without_value"}, 200, True),
         ("/form", A_FORM, 200, True),
         ("/form?page=1", A_FORM, 200, True),
     ],

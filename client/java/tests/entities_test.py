@@ -131,12 +131,21 @@ def test_earlier_write_saves_a_rejected_form_with_a_warning(t: Trial) -> None:
     assert PLAIN_OBJECT in route.log()
 
 
-@pytest.mark.parametrize("step", ["save_draft", "validator_saves"])
-def test_save_of_a_rejected_form_is_lost_with_a_warning(t: Trial, step: str) -> None:
-    route = Route(t, "interceptor", f"form/{step}")
+def test_validators_save_of_a_rejected_form_is_kept(t: Trial) -> None:
+    route = Route(t, "interceptor", "form/validator_saves")
+    assert route.either_way("name=bad") == Outcome(303, ["bad v1"])
+
+
+def test_entity_beside_a_rejected_form_is_saved(t: Trial) -> None:
+    route = Route(t, "interceptor", "pin/simple")
+    assert route.either_way("name=1234") == Outcome(303, ["locked v1"])
+
+
+def test_exception_handlers_save_of_a_rejected_form_is_lost_with_a_warning(t: Trial) -> None:
+    route = Route(t, "interceptor", "form/save_draft")
     assert route.without_key("name=bad") == Outcome(303, ["bad v1"])
     assert route.with_key("name=bad") == Outcome(303, [])
-    assert "a validator or an exception handler saves it" in route.log()
+    assert "although an exception handler saves it" in route.log()
 
 
 @pytest.mark.parametrize("view", VIEWS)

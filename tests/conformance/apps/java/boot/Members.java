@@ -12,6 +12,8 @@ import org.hibernate.Session;
 import org.hibernate.annotations.JdbcTypeCode;
 import org.hibernate.type.SqlTypes;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.annotation.Qualifier;
+import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.ApplicationEventPublisher;
 import org.springframework.context.annotation.*;
@@ -24,8 +26,11 @@ import org.springframework.validation.*;
 import org.springframework.validation.annotation.Validated;
 import org.springframework.web.bind.WebDataBinder;
 import org.springframework.web.bind.annotation.*;
+import org.springframework.web.servlet.HandlerExceptionResolver;
 import org.springframework.web.servlet.HandlerInterceptor;
 import org.springframework.web.servlet.config.annotation.*;
+import org.springframework.web.servlet.handler.HandlerExceptionResolverComposite;
+import org.springframework.web.servlet.mvc.method.annotation.ExceptionHandlerExceptionResolver;
 import pgidempotency.spring.IdempotentTransaction;
 
 /**
@@ -92,6 +97,15 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
   @Bean
   static FilterRegistrationBean<Filter> viewFilter() {
     return Traps.registration(new OpenEntityManagerInViewFilter(), 9, "/filter/*");
+  }
+
+  /** Spring's own resolver is no bean, so applications find it by its position. */
+  @Bean
+  static ApplicationRunner configureResolver(
+      @Qualifier("handlerExceptionResolver") HandlerExceptionResolver all) {
+    var first = ((HandlerExceptionResolverComposite) all).getExceptionResolvers().get(0);
+    var springs = (ExceptionHandlerExceptionResolver) first;
+    return arguments -> springs.setPreventResponseCaching(false);
   }
 
   /** A response can arrive before its request has ended, so a later request waits for that end. */
@@ -228,9 +242,30 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
     @Autowired Steps steps;
 
     @ModelAttribute("member")
-    Member load() {
-      return steps.load();
+    Member load(HttpServletRequest request) {
+      Member member = steps.load();
+      request.setAttribute("member", member);
+      return member;
     }
+
+    /** Its transaction saves the member without a call of the EntityManager. */
+    @InitBinder("pin")
+    void addCountingValidator(WebDataBinder binder, HttpServletRequest request) {
+      var member = (Member) request.getAttribute("member");
+      binder.addValidators(
+          Validator.forInstanceOf(
+              PlainForm.class,
+              (pin, errors) -> {
+                steps.transactions.executeWithoutResult(status -> member.setName("locked"));
+                errors.reject("pin");
+              }));
+    }
+
+    @PostMapping("/pin/*")
+    @IdempotentTransaction
+    void pin(
+        @ModelAttribute(name = "member", binding = false) Member member,
+        @Validated @ModelAttribute("pin") PlainForm pin) {}
 
     @InitBinder("member")
     void addValidator(WebDataBinder binder) {

@@ -36,7 +36,8 @@ final class Fingerprint extends OutputStream {
 
   /** Covers a field of a form or an upload, before any bytes. */
   void addField(String name, String... values) {
-    for (String value : values) {
+    for (String given : values) {
+      String value = given == null ? "" : given; // Spring has null for a PUT's field without "="
       String line = name.length() + ":" + name + " " + value.length() + ":" + value + "\n";
       byte[] bytes = line.getBytes(UTF_8);
       hasFields = true;

@@ -19,7 +19,7 @@ import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
-import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.Bean;
 import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.ResolvableType;
 import org.springframework.core.annotation.AnnotatedElementUtils;
@@ -46,7 +46,6 @@ import org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBo
  */
 @AutoConfiguration
 @ConditionalOnClass({DispatcherServlet.class, JdbcTemplate.class})
-@Import(FormBinding.class)
 final class AtomicMethods implements BeanPostProcessor {
   private static final List<Class<?>> ASYNCHRONOUS =
       List.of(
@@ -63,6 +62,12 @@ final class AtomicMethods implements BeanPostProcessor {
 
   AtomicMethods(ObjectProvider<DataSource> pools) {
     advice = new AtomicAdvice(pools);
+  }
+
+  /** The application may inject its own exception resolver by type, and must not get this one. */
+  @Bean(autowireCandidate = false)
+  static FormBinding idempotencyFormBinding() {
+    return new FormBinding();
   }
 
   TransactionAttribute definitionOf(Method method, Class<?> type) {

@@ -33,9 +33,13 @@ final class BoundForm {
     isBinding = false;
   }
 
-  /** Does nothing if the form has already reached the handler. */
-  void reject() {
-    if (isBinding && Hibernate.isInitialized(entityOrProxy)) {
+  /**
+   * Does nothing if the form has already reached the handler, or if a converter or validator has
+   * used JPA, perhaps to save this entity.
+   */
+  void rejectIfBoundOnto(Object target) {
+    boolean isRejected = isBinding && target == entityOrProxy;
+    if (isRejected && !owner.hasBeenUsed() && Hibernate.isInitialized(entityOrProxy)) {
       markUnchanged(Hibernate.unproxy(entityOrProxy));
       saveBesideOtherWrite(); // before a query can flush only a part of the form
     }

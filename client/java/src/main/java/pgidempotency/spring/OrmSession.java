@@ -78,6 +78,11 @@ final class OrmSession {
     return session.getPersistenceContext().isEntryFor(object);
   }
 
+  /** Whether the application has called its EntityManager since this object was made. */
+  boolean hasBeenUsed() {
+    return countUses() != firstUses;
+  }
+
   boolean hasChangedEntity() {
     return entities().anyMatch(entity -> hasChanged(entity) || hasChangedCollection(entity));
   }

@@ -105,9 +105,9 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
     }
   }
 
-  void rejectForms() {
+  void rejectForm(Object target) {
     for (BoundForm form : forms) {
-      form.reject();
+      form.rejectIfBoundOnto(target);
     }
   }
 
