@@ -279,7 +279,7 @@ BEGIN
       $1 OR (SELECT count(DISTINCT route) = 1 FROM fitting)
         AND EXISTS (SELECT FROM fitting WHERE is_reported),
       NOT EXISTS (SELECT FROM fitting WHERE NOT has_ids AND has_had_secret)
-        OR EXISTS (SELECT FROM fitting WHERE has_ids AND has_had_secret)$query$,
+        OR EXISTS (SELECT FROM fitting WHERE has_ids AND (is_reported OR has_had_secret))$query$,
     without_ids, has_ids, has_response, reasons, has_token, shows_secret, keys, fits)
   INTO is_stored, means_all, means_ids
   USING action COLLATE "C" ~ a_percent_sign OR route COLLATE "C" ~* a_secret_word;

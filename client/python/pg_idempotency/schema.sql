@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.10';
-SET LOCAL idempotency_migrate.portable_hash = 'aeeffaaf97ca73264ad469d7f1ea5dc0c7aaee97c7ad2176740dd1b0420b2cfa';
+SET LOCAL idempotency_migrate.portable_hash = '320f63aa67de47c30a5dafe5ce40a555b0109b60d1d9fa6db029d89de51af807';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1774,7 +1774,7 @@ BEGIN
       $1 OR (SELECT count(DISTINCT route) = 1 FROM fitting)
         AND EXISTS (SELECT FROM fitting WHERE is_reported),
       NOT EXISTS (SELECT FROM fitting WHERE NOT has_ids AND has_had_secret)
-        OR EXISTS (SELECT FROM fitting WHERE has_ids AND has_had_secret)$query$,
+        OR EXISTS (SELECT FROM fitting WHERE has_ids AND (is_reported OR has_had_secret))$query$,
     without_ids, has_ids, has_response, reasons, has_token, shows_secret, keys, fits)
   INTO is_stored, means_all, means_ids
   USING action COLLATE "C" ~ a_percent_sign OR route COLLATE "C" ~* a_secret_word;
