@@ -30,21 +30,27 @@ void miss_deadline(Pool& pool) {
 }
 
 std::atomic<bool> is_exiting = false;
+std::atomic<bool> was_refused = false;
 std::atomic<int> late_loans = 0;
 
 /// Calls exit() during a login, beside a thread that borrows a connection every 10 ms. The status is the number of its
-/// loans after exit() began, which could have met destroyed statics.
+/// loans after exit() began, which could have met destroyed objects, or 255 if it was never refused.
 [[noreturn]] void exit_beside_worker(Pool& pool) {
-    std::atexit([] { std::_Exit(std::min(late_loans.load(), 255)); });  // follows the wait for logins
+    // This handler follows the wait for logins, and the next one precedes it.
+    std::atexit([] { std::_Exit(was_refused ? std::min(late_loans.load(), 255) : 255); });
     {
         const Loan only_connection(pool);
         miss_deadline(pool);
     }
-    std::atexit([] { is_exiting = true; });  // precedes it
+    std::atexit([] { is_exiting = true; });
     std::thread([&pool] {
         for (;; std::this_thread::sleep_for(10ms)) {
-            const Loan loan(pool);
-            late_loans += is_exiting ? 1 : 0;
+            try {
+                const Loan loan(pool);
+                late_loans += is_exiting ? 1 : 0;
+            } catch (const Error&) {
+                was_refused = true;
+            }
         }
     }).detach();
     std::exit(0);

@@ -12,7 +12,7 @@ namespace exit_test {
 
 using namespace idempotency;
 
-std::string results_of_statics() {
+std::string results() {
     const CoveredBody form = cover_body("application/x-www-form-urlencoded", "sku=tea&csrf_token=1");
     return savepoint_name(0) + form.text + detail::deferred_checks_are_missing();
 }
@@ -20,14 +20,14 @@ std::string results_of_statics() {
 std::string results_before_exit;
 
 [[noreturn]] void compare_during_exit() {
-    // Exit handlers run in reverse order, so this one follows the destructors of all statics that are made later.
-    std::atexit([] { std::_Exit(results_of_statics() == results_before_exit ? 0 : 1); });
-    results_before_exit = results_of_statics();
+    // Exit handlers run in reverse order, so this one follows the destructors of all objects that are made later.
+    std::atexit([] { std::_Exit(results() == results_before_exit ? 0 : 1); });
+    results_before_exit = results();
     std::exit(2);
 }
 
 TEST(Exit, LeavesWhatRequestsNeed) {
-    GTEST_FLAG_SET(death_test_style, "threadsafe");  // a new process, in which no test has made those statics
+    GTEST_FLAG_SET(death_test_style, "threadsafe");  // a new process, in which no test has made those objects
     EXPECT_EXIT(compare_during_exit(), testing::ExitedWithCode(0), "");
 }
 
