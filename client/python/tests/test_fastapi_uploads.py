@@ -132,7 +132,7 @@ def test_handler_of_the_refusal_can_read_the_stream(start: Start, kind: str) -> 
 
 def test_guest_and_handler_share_the_attributes_of_the_request(start: Start, kind: str) -> None:
     def guest(request: Any) -> str:
-        request.seen_by += ("guest",)
+        request._seen_by += ("guest",)
         return "a visitor with a long id"
 
     service = start(kind, principal=Depends(stranger), guest=guest)
@@ -142,15 +142,15 @@ def test_guest_and_handler_share_the_attributes_of_the_request(start: Start, kin
             handle = super().get_route_handler()
 
             async def with_attribute(request: Any) -> Response:
-                request.seen_by = ("route",)
+                request._seen_by = ("route",)
                 await handle(request)
-                return Response(" ".join(request.seen_by))
+                return Response(" ".join(request._seen_by))
 
             return with_attribute
 
     @service.app.exception_handler(401)
     async def refuse(request: Any, error: Exception) -> Response:
-        request.seen_by += ("handler",)
+        request._seen_by += ("handler",)
         return Response(status_code=401)
 
     service.app.router.route_class = Route

@@ -13,7 +13,7 @@ from typing import Any, Callable, Union
 from fastapi import Request
 from fastapi.routing import APIRoute
 
-from pg_idempotency._adapters import asgi, threads
+from pg_idempotency._adapters import asgi, private, threads
 from pg_idempotency._adapters.fastapi_dependency import Dependency
 from pg_idempotency._adapters.fastapi_exceptions import response_to
 from pg_idempotency._exchange.messages import is_refusal
@@ -97,11 +97,11 @@ class Sender:
         if type(self._request) is not Request:  # a copy would lack the members of that subclass
             return await self.ask(function)
         copy = self._recording.copy_of_request()
-        _copy_attributes(self._request, copy)
+        private.starlette_copy_attributes(self._request, copy)
         try:
             return await _awaited(function(copy))
         finally:
-            _copy_attributes(copy, self._request)
+            private.starlette_copy_attributes(copy, self._request)
             self._recording.check()
 
     async def _solve(self, dependency: Dependency) -> object:
@@ -119,11 +119,6 @@ class Sender:
             return await dependency.solve(request, self._route.path_format)
         async with threads.admitted():
             return await dependency.solve(request, self._route.path_format)
-
-
-def _copy_attributes(source: Request, target: Request) -> None:
-    """Copies what the application has set. Starlette's own state begins with an underscore."""
-    vars(target).update({name: value for name, value in vars(source).items() if name[0] != "_"})
 
 
 async def _awaited(result: object) -> object:
