@@ -39,11 +39,12 @@ function marker_in(line,    name) {
   if (marker[NR] ~ /^(Up|Down)$/) is_passed_over = marker[NR] == "Down" && wanted != "Down"
   if (substitution && !is_passed_over && /\$[{A-Za-z_]/) marker[substitution] = "?"
 
-  # A second Up, or a comment that ends in "goose down", is suspect only if a statement follows it
-  # and the file has no Down.
+  # A second Up, or a comment that begins or ends with "goose down", is suspect only if a statement
+  # follows it and the file has no Down.
   is_second_up = marker[NR] == "Up" && count["Up"] > 1
   ends_in_down = tolower($0) ~ /--([^a-z0-9]*|.*\+)goose[^a-z0-9]*down[^a-z0-9]*$/
-  if (is_second_up || count["Up"] && ends_in_down) suspect = NR
+  begins_with_down = tolower($0) ~ /^[^a-z0-9]*\+goose[ \t]*down/
+  if (is_second_up || count["Up"] && (begins_with_down || ends_in_down)) suspect = NR
   if ($0 !~ /^[ \t\r]*(--|$)/) meant_as_down = suspect
 }
 

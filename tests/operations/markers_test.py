@@ -105,6 +105,7 @@ def test_down_finds_its_section_in_another_spelling(application: Application) ->
         "-- rollback: +goose Down",
         "-- -- +goose Down\n-- +goose Down",
         "/* +goose Down */",
+        "-- '+goose Down' undoes it",
         "SELECT 1; -- +goose Down",
         "-- +goose ENVSUB ON\nSELECT '${PASSWORD}';",
     ],
