@@ -277,7 +277,7 @@ BEGIN
       FROM %s AS k WHERE %s)
     SELECT EXISTS (TABLE fitting),
       $1 OR (SELECT count(DISTINCT route) = 1 FROM fitting)
-        AND EXISTS (SELECT FROM fitting WHERE is_reported),
+        AND EXISTS (SELECT FROM fitting WHERE NOT has_ids AND is_reported),
       NOT EXISTS (SELECT FROM fitting WHERE NOT has_ids AND has_had_secret)
         OR EXISTS (SELECT FROM fitting WHERE has_ids AND (is_reported OR has_had_secret))$query$,
     without_ids, has_ids, has_response, reasons, has_token, shows_secret, keys, fits)

@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.10';
-SET LOCAL idempotency_migrate.portable_hash = '320f63aa67de47c30a5dafe5ce40a555b0109b60d1d9fa6db029d89de51af807';
+SET LOCAL idempotency_migrate.portable_hash = '3e5780ca3a0985a33973e95f3ca8ec71119105c1ef3d9feb51b7184efcd1e595';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1772,7 +1772,7 @@ BEGIN
       FROM %s AS k WHERE %s)
     SELECT EXISTS (TABLE fitting),
       $1 OR (SELECT count(DISTINCT route) = 1 FROM fitting)
-        AND EXISTS (SELECT FROM fitting WHERE is_reported),
+        AND EXISTS (SELECT FROM fitting WHERE NOT has_ids AND is_reported),
       NOT EXISTS (SELECT FROM fitting WHERE NOT has_ids AND has_had_secret)
         OR EXISTS (SELECT FROM fitting WHERE has_ids AND (is_reported OR has_had_secret))$query$,
     without_ids, has_ids, has_response, reasons, has_token, shows_secret, keys, fits)
