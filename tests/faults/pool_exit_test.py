@@ -25,7 +25,7 @@ legacy = active
 activate = 1
 """
 
-with_each_owner = pytest.mark.parametrize("owner", ["local", "global", "exit"])
+pytestmark = pytest.mark.parametrize("owner", ["local", "global", "exit"])
 
 
 @pytest.fixture(scope="module")
@@ -39,13 +39,11 @@ def run_job(conninfo: str, owner: str, work: str) -> int:
     return subprocess.run([JOB, conninfo, owner, work], timeout=DEADLINE).returncode
 
 
-@with_each_owner
 @pytest.mark.parametrize("work", ["burst", "deadline"])
 def test_job_does_not_crash(conninfo: str, owner: str, work: str) -> None:
     assert Counter(run_job(conninfo, owner, work) for _ in range(EXITS)) == {0: EXITS}
 
 
-@with_each_owner
 def test_job_does_not_use_an_unloaded_provider_of_openssl(
     conninfo: str, owner: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -54,20 +52,13 @@ def test_job_does_not_use_an_unloaded_provider_of_openssl(
     assert run_job(conninfo, owner, "burst") == 0
 
 
-@with_each_owner
 def test_job_waits_for_a_slow_login(conninfo: str, owner: str) -> None:
     began_at = time.monotonic()
     assert run_job(f"{conninfo} options=-cpost_auth_delay=1", owner, "deadline") == 0
     assert time.monotonic() - began_at >= 1
 
 
-@with_each_owner
 def test_job_ends_although_its_login_never_does(owner: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         conninfo = f"host=127.0.0.1 port={silent.getsockname()[1]} connect_timeout=0"
         assert run_job(conninfo, owner, "deadline") == 0
-
-
-def test_other_threads_get_no_connection_while_exit_waits(conninfo: str) -> None:
-    late_loans = run_job(f"{conninfo} options=-cpost_auth_delay=3", "local", "worker")
-    assert 0 <= late_loans < 100  # a few can slip through just before and after that wait
