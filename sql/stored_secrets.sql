@@ -217,14 +217,19 @@ DECLARE
   has_response constant text :=
     $sql$k.state = 'completed' AND k.response_body <> '{"one_time_secret": true}'$sql$;
   has_token text;
-  reasons text;
-  shows_secret text;
   holds_secret text;
   can_change text;
 
   is_stored boolean;
+  is_one_route boolean;
   means_all boolean;
-  means_ids boolean;
+  means_ids boolean := true;
+  stored record;
+  reasons text[];
+  shows_secret boolean;
+  flagged_principals uuid[]; -- of the responses that show a secret
+  flagged_keys uuid[];
+  flagged jsonb; -- the same keys, by principal
   principals uuid[] := '{NULL}'; -- null stands for all principals at once
   principal uuid;
   changed bigint;
@@ -261,34 +266,57 @@ BEGIN
     OR %L IN (regexp_replace(%4$s, %5$L, '/*', 'g'), regexp_replace(%4$s, %6$L, '/*', 'g')))$sql$,
     outline, has_ids, route, bare, rules ->> 'a_hidden_segment', rules ->> 'an_id');
   has_token := format('k.action COLLATE "C" ~ %L', rules ->> 'a_token');
-  reasons := rules ->> 'reasons_of_row';
-  -- The name is left out, because it is the same for each route that the pattern fits.
-  shows_secret := format($sql$(%s OR %s AND array_remove(%s, %L) <> '{}')$sql$,
-    has_token, has_response, reasons, 'the name of the action');
+
+  EXECUTE format('SELECT count(*) > 0, count(DISTINCT %s) = 1 FROM %s AS k WHERE %s',
+    without_ids, keys, fits)
+  INTO is_stored, is_one_route;
+  IF NOT is_stored THEN
+    RAISE WARNING 'no stored key has this action' USING
+      HINT = 'Pass an action as it is stored, or as idempotency_stored_secrets prints it.';
+  END IF;
 
   -- A pattern can fit several routes, so we remove the responses that show a secret. But the caller
   -- may know of other secrets. So we also remove those of an action that is given in full, and of
   -- paths with plain ids, unless only the other paths have had secrets. And we remove all, if the
   -- pattern has a "%", names a secret, or fits a single route that the search reports.
-  EXECUTE format($query$
-    WITH fitting AS NOT MATERIALIZED (
-      SELECT %s AS route, %s AS has_ids, %s AND %s <> '{}' OR %s AS is_reported,
-        k.response_body = '{"one_time_secret": true}' OR %s AS has_had_secret
-      FROM %s AS k WHERE %s)
-    SELECT EXISTS (TABLE fitting),
-      $1 OR (SELECT count(DISTINCT route) = 1 FROM fitting)
-        AND EXISTS (SELECT FROM fitting WHERE NOT has_ids AND is_reported),
-      NOT EXISTS (SELECT FROM fitting WHERE NOT has_ids AND has_had_secret)
-        OR EXISTS (SELECT FROM fitting WHERE has_ids AND (is_reported OR has_had_secret))$query$,
-    without_ids, has_ids, has_response, reasons, has_token, shows_secret, keys, fits)
-  INTO is_stored, means_all, means_ids
-  USING action COLLATE "C" ~ a_percent_sign OR route COLLATE "C" ~* a_secret_word;
-  IF NOT is_stored THEN
-    RAISE WARNING 'no stored key has this action' USING
-      HINT = 'Pass an action as it is stored, or as idempotency_stored_secrets prints it.';
-  END IF;
-  holds_secret := format('%s AND (%s AND (%L OR %L AND %s) OR %s)',
-    fits, has_response, means_all, means_ids, has_ids, shows_secret);
+  means_all := action COLLATE "C" ~ a_percent_sign OR route COLLATE "C" ~* a_secret_word;
+  FOR stored IN EXECUTE format($query$
+    SELECT principal_id, key, %s AS has_ids, %s AS has_token, %s AS has_response,
+      (response_body = '{"one_time_secret": true}') IS TRUE AS is_withheld
+    FROM %s AS k WHERE %s ORDER BY has_ids$query$, has_ids, has_token, has_response, keys, fits)
+  LOOP
+    EXIT WHEN means_all OR stored.has_ids AND means_ids;
+    reasons := NULL;
+    IF stored.has_response THEN -- one row at a time, because Citus cannot plan this for all workers
+      EXECUTE format('SELECT %s FROM %s AS k WHERE principal_id = $1 AND key = $2',
+        rules ->> 'reasons_of_row', keys)
+      INTO reasons
+      USING stored.principal_id, stored.key;
+    END IF;
+    reasons := coalesce(reasons, '{}');
+    -- The name is no sign, because it is the same for each route that the pattern fits.
+    shows_secret := stored.has_token OR array_remove(reasons, 'the name of the action') <> '{}';
+
+    IF stored.has_ids THEN
+      means_ids := shows_secret OR stored.is_withheld OR reasons <> '{}';
+    ELSE
+      means_ids := means_ids AND NOT (shows_secret OR stored.is_withheld);
+      means_all := is_one_route AND (shows_secret OR reasons <> '{}');
+    END IF;
+    IF shows_secret THEN
+      flagged_principals := flagged_principals || stored.principal_id;
+      flagged_keys := flagged_keys || stored.key;
+    END IF;
+  END LOOP;
+  SELECT jsonb_object_agg(id, its_keys) INTO flagged
+  FROM (
+    SELECT id, jsonb_object_agg(key, true) AS its_keys
+    FROM unnest(flagged_principals, flagged_keys) AS one (id, key)
+    GROUP BY id) AS by_principal;
+
+  holds_secret := format(
+    '%s AND (%s OR %s AND (%L OR %L AND %s OR $1 -> k.principal_id::text ? k.key::text))',
+    fits, has_token, has_response, means_all, means_ids, has_ids);
   -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row.
   -- An unfinished request needs its times and the results of its steps. And a request's path has to
   -- match that of its steps, because that keeps a client from reading them (see sql/labels.sql).
@@ -297,7 +325,7 @@ BEGIN
     AND NOT EXISTS (
       SELECT FROM (
         SELECT DISTINCT principal_id, request_sha256, action FROM %1$s
-        WHERE ($1 IS NULL OR principal_id = $1) AND response_status BETWEEN 100 AND 102) AS request
+        WHERE ($2 IS NULL OR principal_id = $2) AND response_status BETWEEN 100 AND 102) AS request
       WHERE request.principal_id = k.principal_id AND request.request_sha256 = k.request_sha256
       AND starts_with(k.action, regexp_replace(request.action, %2$L, '') || ' '))
     AND NOT EXISTS (
@@ -311,7 +339,8 @@ BEGIN
     -- The policy for updates allows only one principal at a time.
     EXECUTE format('SELECT array_agg(DISTINCT principal_id) FROM %s AS k WHERE %s',
       keys, holds_secret)
-    INTO principals;
+    INTO principals
+    USING flagged;
   END IF;
 
   FOREACH principal IN ARRAY coalesce(principals, '{}') LOOP
@@ -329,11 +358,15 @@ BEGIN
           THEN jsonb '{"one_time_secret": true}'
         END,
         action = CASE
-          WHEN action COLLATE "C" ~ $2 THEN regexp_replace(action COLLATE "C", $3, '/*', 'g')
+          WHEN action COLLATE "C" ~ $3 THEN regexp_replace(action COLLATE "C", $4, '/*', 'g')
           ELSE action
         END
-      WHERE ($1 IS NULL OR principal_id = $1) AND %s AND %s$query$, keys, holds_secret, can_change)
-    USING principal, rules ->> 'a_token', rules ->> 'an_id';
+      WHERE ($2 IS NULL OR principal_id = $2) AND %s AND %s$query$, keys, holds_secret, can_change)
+    USING CASE
+        WHEN principal IS NULL THEN flagged
+        ELSE jsonb_build_object(principal, flagged -> principal::text) -- spares a copy of all keys
+      END,
+      principal, rules ->> 'a_token', rules ->> 'an_id';
     GET DIAGNOSTICS changed = ROW_COUNT;
     removed := removed + changed;
   END LOOP;
@@ -341,7 +374,8 @@ BEGIN
 
   EXECUTE format('SELECT count(*) FILTER (WHERE %s), count(*) FROM %s AS k WHERE %s AND (%s OR %s)',
     holds_secret, keys, fits, has_response, has_token)
-  INTO remaining, spared;
+  INTO remaining, spared
+  USING flagged;
   IF spared > remaining THEN
     RAISE WARNING 'kept responses that show no sign of a secret: %', spared - remaining USING
       DETAIL = 'They fit the pattern, but may belong to another route.',

@@ -48,9 +48,6 @@ class Database:
                 server.execute(f"CREATE ROLE {name} LOGIN CREATEROLE")
                 server.execute(f"CREATE DATABASE {name} OWNER {name}")
                 server.execute(f"REVOKE CONNECT ON DATABASE {name} FROM PUBLIC")
-                server.execute(  # the doctor wants some role to be able to dump our tables
-                    f"CREATE ROLE {name}_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data, {name}"
-                )
             self.sql(manual.example("notice-schema"), port)
 
     def drop(self) -> None:

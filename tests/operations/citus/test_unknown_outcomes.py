@@ -244,3 +244,19 @@ def test_secrets_are_removed_on_all_workers(distributed: Database, session: Sess
         assert row(operator, "SELECT idempotency_remove_secrets('refunds.create')") == (len(users),)
     assert row(session, "SELECT count(action) FROM idempotency_stored_secrets()") == (0,)
     assert {send(session, user)[0] for user in users} == {"send"}
+
+
+def test_pattern_spares_a_harmless_route_on_all_workers(
+    distributed: Database, session: Session
+) -> None:
+    for number, user in enumerate(USERS):
+        is_secret = number % 2 == 0
+        write_and_end(session, f"another {user}", 201, b'{"token": "abc"}' if is_secret else b"{}")
+    session.execute(
+        """UPDATE idempotency_keys
+        SET action = CASE WHEN response_body ? 'token' THEN 'POST /a/w9' ELSE 'POST /a/17' END
+        WHERE response_status = 201"""
+    )
+    with session_of(distributed, "idempotency_app") as operator:
+        assert row(operator, "SELECT idempotency_remove_secrets('POST /a/*')") == (len(USERS) // 2,)
+    assert row(session, "SELECT count(action) FROM idempotency_stored_secrets()") == (0,)
