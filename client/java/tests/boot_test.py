@@ -182,6 +182,14 @@ def test_misspelt_property_stops_the_start(tmp_path: Path) -> None:
             pass
 
 
+def test_default_exception_resolvers_stay_without_boots_mvc(tmp_path: Path) -> None:
+    package = "org.springframework.boot.webmvc.autoconfigure"
+    excluded = f"{package}.WebMvcAutoConfiguration,{package}.error.ErrorMvcAutoConfiguration"
+    with shop(tmp_path, f"spring.autoconfigure.exclude={excluded}") as service:
+        with service.trial() as t:
+            assert post(t, "/orders", key="", method="PUT").status == 405
+
+
 def test_shutdown_waits_for_a_key_that_is_not_closed_yet(tmp_path: Path) -> None:
     """This shop also lives below a context path."""
     with shop(tmp_path, "server.servlet.context-path=/shop") as service:
