@@ -43,7 +43,7 @@ function marker_in(line,    name) {
   # follows it and the file has no Down.
   is_second_up = marker[NR] == "Up" && count["Up"] > 1
   ends_in_down = tolower($0) ~ /--([^a-z0-9]*|.*\+)goose[^a-z0-9]*down[^a-z0-9]*$/
-  begins_with_down = tolower($0) ~ /^[^a-z0-9]*\+goose[ \t]*down/
+  begins_with_down = tolower($0) ~ /^[ \t]*(--|\/\*|#)[^a-z0-9]*\+goose[ \t]*down/
   if (is_second_up || count["Up"] && (begins_with_down || ends_in_down)) suspect = NR
   if ($0 !~ /^[ \t\r]*(--|$)/) meant_as_down = suspect
 }

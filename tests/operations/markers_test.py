@@ -144,6 +144,11 @@ def test_last_comment_can_mention_a_missing_down(application: Application) -> No
     assert (application.migrate("up").returncode, application.ran()) == (0, ["up"])
 
 
+def test_string_can_begin_like_a_missing_down(application: Application) -> None:
+    application.write("-- +goose Up", "SELECT", "  '+goose Down';", UP)
+    assert (application.migrate("up").returncode, application.ran()) == (0, ["up"])
+
+
 def test_variable_in_down_stops_only_down(application: Application) -> None:
     down = "INSERT INTO ran VALUES ('${USER}');"
     application.write("-- +goose Up", UP, "-- +goose Down", "-- +goose ENVSUB ON", down)
