@@ -145,7 +145,7 @@ def test_exception_handlers_save_of_a_rejected_form_is_lost_with_a_warning(t: Tr
     route = Route(t, "interceptor", "form/save_draft")
     assert route.without_key("name=bad") == Outcome(303, ["bad v1"])
     assert route.with_key("name=bad") == Outcome(303, [])
-    assert "although an exception handler saves it" in route.log()
+    assert "a validator or an exception handler saves it" in route.log()
 
 
 @pytest.mark.parametrize("view", VIEWS)
