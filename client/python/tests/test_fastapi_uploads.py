@@ -88,6 +88,30 @@ def test_stalled_upload_of_a_declared_body_keeps_nobody_waiting(start: Start) ->
     assert service.wait_for(upload(service, new_key(), after_another_upload()))[0] == 200
 
 
+@pytest.mark.parametrize("threads", [1, 2, 3, 40])
+def test_stalled_uploads_for_the_principal_keep_nobody_waiting(start: Start, threads: int) -> None:
+    service = start("fastapi", principal=Depends(signer))
+    service.app.post("/files")(size_of)
+
+    async def statuses() -> "list[int]":
+        anyio.to_thread.current_default_thread_limiter().total_tokens = threads
+        have_stalled, may_go_on = asyncio.Semaphore(0), asyncio.Event()
+
+        async def stalling() -> AsyncIterator[bytes]:
+            have_stalled.release()
+            await may_go_on.wait()
+            yield PIECE * 3
+
+        slow = asyncio.gather(*(upload(service, new_key(), stalling()) for _ in range(threads)))
+        for _ in range(threads):
+            await have_stalled.acquire()
+        quick = await upload(service, new_key())
+        may_go_on.set()
+        return [status for status, _, _ in (quick, *await slow)]
+
+    assert service.wait_for(statuses()) == [200] * (threads + 1)
+
+
 def test_dependency_gets_the_body_in_its_only_run(start: Start, kind: str) -> None:
     runs = []
 
@@ -111,7 +135,7 @@ def test_uploads_do_not_deadlock_over_a_connection(start: Start) -> None:
     service.app.post("/files")(size_of)
 
     async def three_uploads() -> "list[int]":
-        anyio.to_thread.current_default_thread_limiter().total_tokens = 1
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 2
         pool.append(anyio.Lock())
         responses = await asyncio.gather(*(upload(service, new_key()) for _ in range(3)))
         return [status for status, _, _ in responses]

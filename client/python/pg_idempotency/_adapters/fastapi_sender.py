@@ -105,20 +105,26 @@ class Sender:
             self._recording.check()
 
     async def _solve(self, dependency: Dependency) -> object:
-        """Reads a long body only if the dependency asks for it, since it may refuse the client.
-
-        A short body comes first, so that its sender holds no slot of threads.admitted() meanwhile.
-        So does one that the route declares, since FastAPI reads that before any dependency. We
-        cannot give up the slot during another one, because the dependency may hold a connection,
-        and would then wait for requests that wait for that connection.
-        """
-        if self._route.body_field is not None or asgi.has_short_body(self._request):
+        if not self._may_read_body_later():
             await self._recording.whole()
         request = self._recording.copy_of_request()
         if self._has_async_engine:
             return await dependency.solve(request, self._route.path_format)
         async with threads.admitted():
             return await dependency.solve(request, self._route.path_format)
+
+    def _may_read_body_later(self) -> bool:
+        """A long body can wait until a dependency asks for it, since that may refuse the client.
+
+        FastAPI itself reads a body that the route declares before any dependency.
+
+        A dependency keeps its slot of threads.admitted() while it reads, so slow uploads must not
+        get all slots. We cannot give up the slot meanwhile, because the dependency may hold a
+        connection, and would then wait for requests that wait for that connection.
+        """
+        if self._route.body_field is not None or asgi.has_short_body(self._request):
+            return False
+        return self._has_async_engine or threads.has_spare_slot()
 
 
 async def _awaited(result: object) -> object:

@@ -28,6 +28,12 @@ async def admitted() -> AsyncIterator[None]:
         limiter.release_on_behalf_of(borrower)
 
 
+def has_spare_slot() -> bool:
+    """Whether half of the slots of admitted() stay free if a request takes one right now."""
+    limiter = _limiter_of(_requests)
+    return limiter.borrowed_tokens + 1 <= limiter.total_tokens / 2
+
+
 async def run_to_begin(function: Callable[..., Any], *arguments: Any) -> Any:
     """Runs a function that waits for a connection, and leaves Starlette's threads to others."""
     return await to_thread.run_sync(function, *arguments, limiter=_limiter_of(_beginnings))
