@@ -89,9 +89,16 @@ def trial(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trial]:
 FORMS = [(view, "simple") for view in VIEWS] + [("interceptor", "proxy"), ("filter", "proxy")]
 
 
-@pytest.mark.parametrize(("view", "steps"), [*FORMS, ("interceptor", "read_only")])
-def test_rejected_form_is_not_saved(t: Trial, view: str, steps: str) -> None:
-    assert Route(t, view, f"form/{steps}").either_way("name=bad") == Outcome(303, [])
+@pytest.mark.parametrize(("view", "steps"), FORMS)
+def test_remedy_for_a_rejected_form(t: Trial, view: str, steps: str) -> None:
+    route = Route(t, view, f"form/{steps}")
+    assert route.without_key("name=bad") == Outcome(303, [])
+    assert route.with_key("name=bad") == Outcome(303, ["bad v1"])
+    assert PLAIN_OBJECT in route.log()
+
+    repaired = Route(t, view, f"plain_form/{steps}")
+    assert repaired.either_way("name=bad") == Outcome(200, [])
+    assert repaired.log() == ""
 
 
 @pytest.mark.parametrize(("view", "steps"), FORMS)
@@ -131,21 +138,17 @@ def test_earlier_write_saves_a_rejected_form_with_a_warning(t: Trial) -> None:
     assert PLAIN_OBJECT in route.log()
 
 
-def test_validators_save_of_a_rejected_form_is_kept(t: Trial) -> None:
-    route = Route(t, "interceptor", "form/validator_saves")
-    assert route.either_way("name=bad") == Outcome(303, ["bad v1"])
+@pytest.mark.parametrize(
+    ("step", "row"),
+    [("validator_saves", "bad v1"), ("validator_locks", "locked v1"), ("save_draft", "bad v1")],
+)
+def test_intended_save_of_a_rejected_form_is_kept(t: Trial, step: str, row: str) -> None:
+    assert Route(t, "interceptor", f"form/{step}").either_way("name=bad") == Outcome(303, [row])
 
 
 def test_entity_beside_a_rejected_form_is_saved(t: Trial) -> None:
     route = Route(t, "interceptor", "pin/simple")
     assert route.either_way("name=1234") == Outcome(303, ["locked v1"])
-
-
-def test_exception_handlers_save_of_a_rejected_form_is_lost_with_a_warning(t: Trial) -> None:
-    route = Route(t, "interceptor", "form/save_draft")
-    assert route.without_key("name=bad") == Outcome(303, ["bad v1"])
-    assert route.with_key("name=bad") == Outcome(303, [])
-    assert "a validator or an exception handler saves it" in route.log()
 
 
 @pytest.mark.parametrize("view", VIEWS)

@@ -44,7 +44,6 @@ EXCEPTIONS = {
 }
 # No step causes these items of that list, so transaction_test.py and entities_test.py do.
 OTHER_EXCEPTIONS = [
-    "save of it is then lost",
     "the reply to `COMMIT` is lost",
     "A rejected form",
     "A JSON or converted value",

@@ -182,6 +182,13 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
       transactions.executeWithoutResult(status -> load().setName(name));
     }
 
+    void validate(Member member, Errors errors) {
+      validate(member.getName(), errors);
+      if (has("validator_locks")) { // which saves the member without a call of the EntityManager
+        transactions.executeWithoutResult(status -> member.setName("locked"));
+      }
+    }
+
     void validate(String name, Errors errors) {
       auditIf("validator_audit");
       if (has("find_or_create")) {
@@ -271,7 +278,7 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
     void addValidator(WebDataBinder binder) {
       binder.addValidators(
           Validator.forInstanceOf(
-              Member.class, (member, errors) -> steps.validate(member.getName(), errors)));
+              Member.class, (member, errors) -> steps.validate(member, errors)));
     }
 
     /** A rejected form reaches the exception handler instead. */

@@ -9,8 +9,8 @@ public enum Warning {
   EARLY_CHANGE(
       "forms",
       "binds a form onto an entity, or changes one before its handler. With a key, that can be"
-          + " saved although the form is rejected, or lost although a validator or an exception"
-          + " handler saves it. Bind onto a plain object, and change the entity in the method.",
+          + " saved although the form is rejected. Bind onto a plain object, and change the entity"
+          + " in the method.",
       "every rejected form gets a 4xx, no validator uses the database, and each change is meant to"
           + " be saved"),
 

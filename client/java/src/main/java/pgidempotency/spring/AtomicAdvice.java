@@ -30,9 +30,6 @@ final class AtomicAdvice {
   /** Runs outside of the application's advice, and so sees what a fallback returns. */
   Object runAdvice(MethodInvocation call) throws Throwable {
     SpringTransaction keyed = isInHandler.get() ? null : SpringTransaction.current();
-    if (keyed != null) {
-      keyed.endBinding();
-    }
     Object result = call.proceed();
     if (keyed != null) {
       keyed.noteReturn();

@@ -18,7 +18,6 @@ import org.springframework.aop.support.StaticMethodMatcherPointcutAdvisor;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.ReactiveAdapterRegistry;
@@ -38,7 +37,6 @@ import org.springframework.web.bind.annotation.RequestMapping;
 import org.springframework.web.context.request.async.DeferredResult;
 import org.springframework.web.context.request.async.WebAsyncTask;
 import org.springframework.web.servlet.DispatcherServlet;
-import org.springframework.web.servlet.HandlerExceptionResolver;
 import org.springframework.web.servlet.mvc.method.annotation.ResponseBodyEmitter;
 import org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBody;
 
@@ -46,11 +44,7 @@ import org.springframework.web.servlet.mvc.method.annotation.StreamingResponseBo
  * Checks each use of {@link IdempotentTransaction} at startup, and adds {@link AtomicAdvice} to the
  * proxies that Spring has made. Advice that is added last runs inside the transaction.
  */
-@AutoConfiguration(
-    afterName = {
-      "org.springframework.boot.webmvc.autoconfigure.WebMvcAutoConfiguration",
-      "org.springframework.boot.autoconfigure.web.servlet.WebMvcAutoConfiguration" // Boot 3
-    })
+@AutoConfiguration
 @ConditionalOnClass({DispatcherServlet.class, JdbcTemplate.class})
 final class AtomicMethods implements BeanPostProcessor {
   private static final List<Class<?>> ASYNCHRONOUS =
@@ -70,12 +64,7 @@ final class AtomicMethods implements BeanPostProcessor {
     advice = new AtomicAdvice(pools);
   }
 
-  /**
-   * The application may inject its own exception resolver by type, and must not get this one. Nor
-   * may this be the only one, because DispatcherServlet would then drop its default resolvers.
-   */
-  @Bean(autowireCandidate = false)
-  @ConditionalOnBean(HandlerExceptionResolver.class)
+  @Bean
   static FormBinding idempotencyFormBinding() {
     return new FormBinding();
   }

@@ -6,7 +6,6 @@ import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.Set;
 import java.util.function.BiPredicate;
 import java.util.stream.IntStream;
@@ -78,21 +77,8 @@ final class OrmSession {
     return session.getPersistenceContext().isEntryFor(object);
   }
 
-  /** Whether the application has called its EntityManager since this object was made. */
-  boolean hasBeenUsed() {
-    return countUses() != firstUses;
-  }
-
   boolean hasChangedEntity() {
     return entities().anyMatch(entity -> hasChanged(entity) || hasChangedCollection(entity));
-  }
-
-  /** Holds nothing back if a write is pending, because that write must be seen and saved. */
-  Optional<BoundForm> holdForm(Object entity) {
-    if (hasUnflushedWrite()) {
-      return Optional.empty();
-    }
-    return Optional.of(new BoundForm(this, session, entity));
   }
 
   void watch() {

@@ -3,7 +3,6 @@ package pgidempotency.spring;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.ArrayList;
 import java.util.EnumSet;
 import java.util.HashSet;
 import java.util.List;
@@ -32,7 +31,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
   private final Set<Warning> warnings = EnumSet.noneOf(Warning.class);
-  private final List<BoundForm> forms = new ArrayList<>();
   private Connection connection;
   private Runnable exceptionListener;
   private Throwable exception;
@@ -88,26 +86,9 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   /** Spring MVC is about to bind a form onto the target. */
   void noteBinding(Object target) {
-    if (!isBeforeHandler) { // a view's model gets binders too
-      return;
-    }
-    for (OrmSession session : sessions()) {
-      if (session.manages(target)) {
-        warnings.add(Warning.EARLY_CHANGE);
-        session.holdForm(target).ifPresent(forms::add);
-      }
-    }
-  }
-
-  void endBinding() {
-    for (BoundForm form : forms) {
-      form.endBinding();
-    }
-  }
-
-  void rejectForm(Object target) {
-    for (BoundForm form : forms) {
-      form.rejectIfBoundOnto(target);
+    // A view's model gets binders too.
+    if (isBeforeHandler && sessions().stream().anyMatch(session -> session.manages(target))) {
+      warnings.add(Warning.EARLY_CHANGE);
     }
   }
 
@@ -180,9 +161,6 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
 
   @Override
   public Set<Warning> prepareSuccess() {
-    for (BoundForm form : forms) {
-      form.saveBesideOtherWrite();
-    }
     checkEarlyChanges();
     if (sessionsAtReturn.stream().anyMatch(session -> session.maySaveLateChange())) {
       warnings.add(Warning.LATE_CHANGE);
