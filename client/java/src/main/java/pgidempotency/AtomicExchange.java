@@ -132,7 +132,7 @@ final class AtomicExchange {
               + ". Change a copy for the response, or save it through a repository. If a getter"
               + " assigns a default, return the default without assigning it.");
     }
-    for (Warning warning : attempt.transaction().prepareSuccess()) {
+    for (Warning warning : attempt.transaction().warningsOfSuccess()) {
       events.warn(attempt.transaction().handler(), warning);
     }
     return attempt.commit(outcome);

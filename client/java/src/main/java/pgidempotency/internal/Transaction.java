@@ -41,12 +41,8 @@ public interface Transaction extends AutoCloseable {
    */
   List<String> unintendedChanges();
 
-  /**
-   * Decides whether the commit of a success includes a rejected form.
-   *
-   * @return the ways in which the key may change the rows of that commit
-   */
-  Set<Warning> prepareSuccess();
+  /** {@return the ways in which the key may change the rows that a success commits} */
+  Set<Warning> warningsOfSuccess();
 
   /** {@return whether the ORM or a listener has been given work since the exception} */
   boolean hasWorkSinceException();

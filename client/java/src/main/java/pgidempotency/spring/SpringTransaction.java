@@ -160,7 +160,7 @@ final class SpringTransaction implements Transaction, TransactionSynchronization
   }
 
   @Override
-  public Set<Warning> prepareSuccess() {
+  public Set<Warning> warningsOfSuccess() {
     checkEarlyChanges();
     if (sessionsAtReturn.stream().anyMatch(session -> session.maySaveLateChange())) {
       warnings.add(Warning.LATE_CHANGE);
