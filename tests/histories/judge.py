@@ -142,6 +142,21 @@ def may_have_met_a_passing_mark(refused: Line, requests: list[Line], settled: li
     )
 
 
+def may_have_come_before_a_freeing(spent: Line, requests: list[Line], handled: list[Line]) -> bool:
+    """Such a passing mark gives outcome_unknown if it grows older than takeover_after.
+
+    handled has the responses of a handler, after which nobody frees the key.
+    """
+    if not spent.get("marks_first"):
+        return False
+    return all(spent["sent"] <= request["received"] for request in handled) and any(
+        request["body"] == spent["body"]
+        and request["status"] == 503
+        and request["sent"] <= spent["received"]
+        for request in requests
+    )
+
+
 def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]) -> bool:
     """An error without the mark proves nothing unless it is replayed, because a retry may have
     taken the key over meanwhile.
@@ -150,7 +165,12 @@ def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]
     marked = [
         request for request in requests if follows_the_mark(request) and not request["replay"]
     ]
-    spent = [request for request in requests if meaning(request) == "spent"]
+    spent = [
+        request
+        for request in requests
+        if meaning(request) == "spent"
+        and not may_have_come_before_a_freeing(request, requests, marked + replays)
+    ]
     if (
         len(marked) > 1
         or len({(request["status"], request["response"]) for request in marked + replays}) > 1

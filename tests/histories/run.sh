@@ -152,6 +152,14 @@ refused_and_then_run() { # STATUS: of the earlier request with another body
 }
 test_that 'an early mark without a reply binds the key only for a while' judge_says 0 '^ok' "$(refused_and_then_run 503)"
 test_that 'any other early mark binds the key for good' judge_says 1 '^not ok' "$(refused_and_then_run 500)"
+unknown_and_then_run() { # STATUS: of the first request
+  printf '{"key": "a", "own_commits": true, "marks_first": true, "sent": %s, "received": %s, "body": "", "status": %s, "response": "%s", "replay": false}\n' \
+    1 2 "$1" '' 3 4 409 '{\"code\": \"outcome_unknown\"}' 5 6 201 $order
+  echo "{\"key\": \"a\", \"effects\": [\"$order\"]}"
+}
+test_that 'an early mark without a reply is an unknown outcome until it is freed' judge_says 0 '^ok' "$(unknown_and_then_run 503)"
+test_that 'the unknown outcome of a failed handler stays' judge_says 1 '^not ok' "$(unknown_and_then_run 500)"
+test_that 'the unknown outcome of a killed service stays' judge_says 1 '^not ok' "$(unknown_and_then_run null)"
 two_runs_and_a_release() { # DONE
   printf '{"key": "a", "own_commits": true, "sent": %s, "received": %s, "body": "", "status": %s, "response": "%s", "replay": false}\n' \
     1 2 500 '{\"code\": \"demo_status_after_write\"}' 5 6 201 $order

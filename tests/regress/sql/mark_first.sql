@@ -30,6 +30,12 @@ SELECT response_status FROM idempotency_keys WHERE key = key(4);
 SELECT age(4);
 SELECT attempt(4, 43, :first);
 SELECT response_status, resource_id = key(43) FROM idempotency_keys WHERE key = key(4);
+-- An attempt that has lost its reply can free the key even after a retry has got outcome_unknown.
+SELECT attempt(6, 61, :first);
+SELECT age(6);
+SELECT attempt(6, 62, :first);
+SELECT attempt(6, 61, :first), end_attempt(61, 503, '{"temporary": true}');
+SELECT attempt(6, 63, :first);
 -- The member needs an attempt.
 SELECT try($$SELECT open(5, '{"mark_first": true}')$$);
 SELECT try($$SELECT attempt(5, 51, '{"mark_first": "yes"}')$$);
