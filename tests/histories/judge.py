@@ -145,9 +145,9 @@ def may_have_met_a_passing_mark(refused: Line, requests: list[Line], settled: li
 def may_have_come_before_a_freeing(spent: Line, requests: list[Line], handled: list[Line]) -> bool:
     """Such a passing mark gives outcome_unknown if it grows older than takeover_after.
 
-    handled has the responses of a handler, after which nobody frees the key.
+    handled has the responses of a handler. Nobody frees the key after them, or after a resolve.
     """
-    if not spent.get("marks_first"):
+    if not spent.get("marks_first") or spent.get("is_resolved"):
         return False
     return all(spent["sent"] <= request["received"] for request in handled) and any(
         request["body"] == spent["body"]
@@ -185,6 +185,9 @@ def is_right_with_own_commits(requests: list[Line], effects: Optional[list[str]]
     ):
         return False  # no request can have left the mark
 
+    has_one_body = len({request["body"] for request in requests}) == 1
+    if has_one_body and any(meaning(request) == "reused" for request in requests):
+        return False
     bodies = {
         request["body"] for request in marked + replays + spent
     }  # of the request that has the key for good
@@ -293,14 +296,14 @@ def is_right_with_an_operator(
 
     resolves = {response_of(line): line for line in commands if line["operator"] == "resolve"}
     possible = [command for command in commands if command["done"] is not False]
-    seen = []  # what the requests say about the handlers
+    seen: list[Line] = []  # what the requests say about the handlers
     for request in requests:
         if resolve := resolves.get(response_of(request)):
             is_early = request["received"] < resolve["sent"]
             if resolve["done"] is False or is_early or not request["replay"]:
                 return False
             # The operator's response shows no more than that the outcome had been unknown.
-            seen.append({**request, **UNKNOWN_OUTCOME})
+            seen.append({**request, **UNKNOWN_OUTCOME, "is_resolved": True})
         elif may_have_been_overruled(request, possible):
             seen.append({**request, "status": None})
         else:

@@ -160,6 +160,19 @@ unknown_and_then_run() { # STATUS: of the first request
 test_that 'an early mark without a reply is an unknown outcome until it is freed' judge_says 0 '^ok' "$(unknown_and_then_run 503)"
 test_that 'the unknown outcome of a failed handler stays' judge_says 1 '^not ok' "$(unknown_and_then_run 500)"
 test_that 'the unknown outcome of a killed service stays' judge_says 1 '^not ok' "$(unknown_and_then_run null)"
+after_a_lost_mark() { # (SENT RECEIVED BODY STATUS RESPONSE REPLAY)...
+  printf '{"key": "a", "own_commits": true, "marks_first": true, "sent": %s, "received": %s, "body": "%s", "status": %s, "response": "%s", "replay": %s}\n' \
+    1 2 first 503 '' false "$@"
+}
+test_that 'a lost mark does not refuse its own body' judge_says 1 '^not ok' "$(
+  after_a_lost_mark 3 4 first 409 '{\"code\": \"outcome_unknown\"}' false 5 6 first 422 '{\"code\": \"idempotency_key_reuse\"}' false
+  echo '{"key": "a", "effects": []}'
+)"
+test_that 'a lost mark that was resolved is not freed' judge_says 1 '^not ok' "$(
+  after_a_lost_mark 3 8 other 201 $order false 6 7 first 200 paid true
+  echo '{"key": "a", "operator": "resolve", "sent": 4, "received": 5, "done": true, "status": 200, "response": "paid"}'
+  echo "{\"key\": \"a\", \"effects\": [\"$order\"]}"
+)"
 two_runs_and_a_release() { # DONE
   printf '{"key": "a", "own_commits": true, "sent": %s, "received": %s, "body": "", "status": %s, "response": "%s", "replay": false}\n' \
     1 2 500 '{\"code\": \"demo_status_after_write\"}' 5 6 201 $order
