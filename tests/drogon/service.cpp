@@ -495,5 +495,8 @@ int main(int argc, char** argv) {
                                        [] {});
     app().setIdleConnectionTimeout(0);  // by default, a client that waits for a minute is disconnected
     app().setLogLevel(trantor::Logger::kWarn).setThreadNum(1).addListener("127.0.0.1", 0).run();
+    // As Drogon does for its own clients. Otherwise a transaction that is just ending can drop the last reference
+    // in the pool's thread, which then aborts as it joins itself.
+    pool->closeAll();
     pool.reset();
 }
