@@ -51,8 +51,12 @@ final class AtomicAttempt implements AutoCloseable {
     }
   }
 
-  /** Whether the handler has met an error that a retry may not meet, even if it has caught it. */
-  boolean hasFailedTemporarily() {
+  /**
+   * Whether the handler has met an error that a retry may not meet, even if it has caught it.
+   *
+   * @throws Failure if the connection is lost, because we cannot tell whether the handler met that
+   */
+  boolean hasFailedTemporarily() throws Failure {
     if (transaction.hasConflict()) {
       return true;
     }
@@ -63,6 +67,9 @@ final class AtomicAttempt implements AutoCloseable {
       store.on(transaction.connection()).ping();
       return false;
     } catch (Failure aborted) {
+      if (transaction.isDisconnected()) {
+        throw Failure.ofLostConnection(aborted);
+      }
       return Failure.behind(aborted.getCause()).isTemporary();
     }
   }

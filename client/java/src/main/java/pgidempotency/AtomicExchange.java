@@ -9,7 +9,6 @@ import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import jakarta.servlet.http.HttpServletResponseWrapper;
 import java.io.IOException;
-import java.sql.SQLException;
 import java.util.List;
 import java.util.function.Supplier;
 import pgidempotency.Event.Kind;
@@ -93,8 +92,8 @@ final class AtomicExchange {
       if (failure.isTemporary()) {
         throw failure;
       }
-      if (transaction.isDisconnected()) { // the pool's error for that has no SQLSTATE
-        throw new Failure(new SQLException("The connection was lost.", "08006", exception), true);
+      if (transaction.isDisconnected()) {
+        throw Failure.ofLostConnection(exception);
       }
       if (Failure.causesOf(exception).stream().noneMatch(Form.Malformed.class::isInstance)) {
         events.report(Kind.NOT_STORED, 500, "");

@@ -24,6 +24,11 @@ final class Failure extends Exception {
     sqlstate = hasConnected ? String.valueOf(cause.getSQLState()) : NO_CONNECTION;
   }
 
+  /** The pool's own error for a lost connection has no SQLSTATE. */
+  static Failure ofLostConnection(Exception cause) {
+    return new Failure(new SQLException("The connection was lost.", "08006", cause), true);
+  }
+
   /** Finds the SQL error that a framework has wrapped. If there is none, the SQLSTATE is empty. */
   static Failure behind(Throwable exception) {
     for (Throwable cause : causesOf(exception)) {
