@@ -192,8 +192,9 @@ def test_retry_around_a_handler_is_logged(service: Service) -> None:
     assert "Surroundings.surrounded" in warning
 
 
-def test_statement_on_a_closed_connection_gets_503(t: Trial) -> None:
-    expect_problem(post(t, "closed"), 503, "service_unavailable")
+@pytest.mark.parametrize("trap", ["closed", "closed_as_conflict"])
+def test_statement_on_a_closed_connection_gets_503(t: Trial, trap: str) -> None:
+    expect_problem(post(t, trap), 503, "service_unavailable")
 
 
 @pytest.mark.parametrize(("how", "status"), [("changed", 409), ("flushed", 409), ("forced", 503)])

@@ -164,6 +164,13 @@ class Traps {
         ignoreFailure(() -> jdbc.execute("SELECT pg_terminate_backend(pg_backend_pid())"));
         jdbc.execute("SELECT");
       }
+      case "closed_as_conflict" -> {
+        try {
+          jdbc.execute("SELECT pg_terminate_backend(pg_backend_pid())");
+        } catch (RuntimeException error) {
+          throw new DataIntegrityViolationException("planned", error);
+        }
+      }
       case "dry_run" -> TransactionAspectSupport.currentTransactionStatus().setRollbackOnly();
       case "apart" -> items.addApart();
       case "isolation" -> items.isolation();

@@ -54,24 +54,22 @@ final class AtomicAttempt implements AutoCloseable {
   /**
    * Whether the handler has met an error that a retry may not meet, even if it has caught it.
    *
-   * @throws Failure if the connection is lost, because we cannot tell whether the handler met that
+   * @throws Failure if the connection is lost, so that no final error is sent unstored
    */
   boolean hasFailedTemporarily() throws Failure {
-    if (transaction.hasConflict()) {
-      return true;
-    }
-    if (transaction.exception() != null && Failure.behind(transaction.exception()).isTemporary()) {
-      return true;
-    }
     try {
       store.on(transaction.connection()).ping();
-      return false;
     } catch (Failure aborted) {
       if (transaction.isDisconnected()) {
         throw Failure.ofLostConnection(aborted);
       }
-      return Failure.behind(aborted.getCause()).isTemporary();
+      if (Failure.behind(aborted.getCause()).isTemporary()) {
+        return true;
+      }
     }
+    Throwable exception = transaction.exception();
+    return transaction.hasConflict()
+        || (exception != null && Failure.behind(exception).isTemporary());
   }
 
   private void watchWrites() {
