@@ -288,6 +288,15 @@ def test_final_error_on_a_lost_connection_gets_503(t: Trial, loss: Any) -> None:
     t.expect_effects("order")
 
 
+def test_lost_connection_of_tomcats_pool_gets_503(tmp_path: Path) -> None:
+    arguments = "-cp", CLASSES, "atomic.AtomicService", "--spring.profiles.active=tomcat_pool"
+    with serving(tmp_path, *arguments) as service, service.trial() as t:
+        losing = script(write(), action("catch", KILL_SESSION), status=409)
+        expect_problem(t.post(losing), 503, "service_unavailable")
+        expect_fresh(t.post(script(write())))
+        t.expect_effects("order")
+
+
 def output_of(program: str, folder: Path) -> str:
     source = ROOT / f"client/java/tests/{program}.java"
     subprocess.run(["javac", "-proc:none", "-d", folder, "-cp", CLASSES, source], check=True)

@@ -60,7 +60,8 @@ final class AtomicAttempt implements AutoCloseable {
     try {
       store.on(transaction.connection()).ping();
     } catch (Failure aborted) {
-      if (transaction.isDisconnected()) {
+      // Hikari calls a lost connection closed. Tomcat's pool passes on the driver's error instead.
+      if (transaction.isDisconnected() || aborted.isLostReply()) {
         throw Failure.ofLostConnection(aborted);
       }
       if (Failure.behind(aborted.getCause()).isTemporary()) {
