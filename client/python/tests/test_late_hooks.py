@@ -13,6 +13,7 @@ import django.db
 import fastapi
 import pytest
 from database import effects, fail_with, new_key
+from own_commits import wait_in_handler
 from services import PATIENCE, Response
 
 import pg_idempotency.django
@@ -92,7 +93,11 @@ def test_late_hook_of_a_run_that_was_rolled_back_never_runs(service: Any) -> Non
 
 
 def test_late_hook_of_a_step_follows_that_step(service: Any) -> None:
-    later, seen = {}, []
+    later, seen, has_run = {}, [], threading.Event()
+
+    def hook(name: str) -> None:
+        seen.append(name)
+        has_run.set()
 
     @service.handle_in_steps
     def handler(context: Any) -> Response:
@@ -104,7 +109,8 @@ def test_late_hook_of_a_step_follows_that_step(service: Any) -> None:
         for name in "kept", "undone":
             with contextlib.suppress(LookupError):
                 context.step(name, functools.partial(work, name))
-            later[name](functools.partial(seen.append, name))
+            later[name](functools.partial(hook, name))
+        wait_in_handler(has_run)  # on an event loop, a late hook runs beside the handler
         seen.append("response")
         return Response(201)
 
@@ -112,7 +118,7 @@ def test_late_hook_of_a_step_follows_that_step(service: Any) -> None:
 
 
 def test_late_hook_of_a_step_inside_of_a_step_waits_for_the_commit(service: Any) -> None:
-    later, seen = [], []
+    later, seen, has_run = [], [], threading.Event()
 
     @service.handle_in_steps
     def handler(context: Any) -> None:
@@ -122,11 +128,12 @@ def test_late_hook_of_a_step_inside_of_a_step_waits_for_the_commit(service: Any)
 
         def outer() -> None:
             context.step("inner", inner)
-            later[0](lambda: seen.append(effects()))
+            later[0](lambda: seen.append(effects()) or has_run.set())
 
         context.step("outer", outer)
 
-    assert (service.post().status, seen) == (201, [["inner"]])
+    assert service.post().status == 201
+    assert has_run.wait(PATIENCE) and seen == [["inner"]]
 
 
 def test_late_hook_below_the_decorator_of_django_waits_for_atomic_requests(
