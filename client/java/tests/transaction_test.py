@@ -8,14 +8,13 @@ import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from client import Response
 from java_services import BUILD, JAVA, ROOT, Service, forget_warnings, serving
 from proxy import LOSE_REPLY
-from script import KILL_AT_COMMIT, KILL_SESSION, ORDER
-from script import action, at_commit, failure, insert, notice, script, sql, write
+from script import KILL_AT_COMMIT, KILL_SESSION, ORDER, Action
+from script import action, at_commit, failure, insert, notice, script, write
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 
 CLASSES = f"{BUILD}/boot:{BUILD}/boot/*"
@@ -276,14 +275,15 @@ def test_lost_commit_lets_the_retry_run(t: Trial) -> None:
     assert take_items(t) == ["order"]
 
 
-END_WHILE_IDLE = sql("SET LOCAL idle_in_transaction_session_timeout = 1"), action("sleep", "1000")
+KILL_WRITER = """SELECT pg_terminate_backend(pid, 60000) FROM pg_locks
+    WHERE relation = 'conformance.effects'::regclass AND mode = 'RowExclusiveLock'"""
 
 
 @pytest.mark.parametrize(
-    "loss", [END_WHILE_IDLE, [action("catch", KILL_SESSION)]], ids=["unseen", "caught"]
+    "loss", [action("beside", KILL_WRITER), action("catch", KILL_SESSION)], ids=["unseen", "caught"]
 )
-def test_final_error_on_a_lost_connection_gets_503(t: Trial, loss: Any) -> None:
-    expect_problem(t.post(script(write(), *loss, status=409)), 503, "service_unavailable")
+def test_final_error_on_a_lost_connection_gets_503(t: Trial, loss: Action) -> None:
+    expect_problem(t.post(script(write(), loss, status=409)), 503, "service_unavailable")
     expect_fresh(t.post(script(write())))
     t.expect_effects("order")
 

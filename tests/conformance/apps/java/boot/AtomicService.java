@@ -92,6 +92,7 @@ class AtomicService {
       switch (action.getString("do")) {
         case "sql", "wrap" -> execute(text); // Spring wraps each error
         case "query" -> results.put(execute(text));
+        case "beside" -> executeBeside(text);
         case "sleep" -> Thread.sleep(Long.parseLong(text));
         case "key" -> results.put(DerivedKey.of(request, text).toString());
         case "take" -> results.put(new JSONObject(new JSONTokener(request.getReader())).get(text));
@@ -114,6 +115,15 @@ class AtomicService {
         }
         default -> throw new IllegalStateException("the handler throws at " + action.get("do"));
       }
+    }
+  }
+
+  private void executeBeside(String sql) {
+    try (Connection other = pool.getConnection();
+        Statement statement = other.createStatement()) {
+      statement.execute(sql);
+    } catch (SQLException error) {
+      throw new IllegalStateException(error);
     }
   }
 
