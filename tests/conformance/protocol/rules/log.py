@@ -43,6 +43,7 @@ def own_success_without_a_write_is_logged(t: Trial) -> None:
     earlier = lines_with(t, OWN, "without a write")
     for effect in write(), action("mark"), hook():
         expect_fresh(t.post(script(effect), OWN, key=new_key()))
+    t.wait_until(lambda: "hook" in t.effects(), "the hook")  # or the next rule would get its row
     expect_fresh(t.post(script(RANDOM, status=422), OWN, key=new_key()), 422)
     let_the_log_settle(t, OWN)
     expect(lines_with(t, OWN, "without a write"), earlier, "lines after effects and an error")
