@@ -418,7 +418,8 @@ class Connection:
 
 def call(port: int, method: str, **arguments: object) -> dict[str, int]:
     """Calls a method of the proxy on this port of loopback, and returns its count()."""
-    with socket.create_connection(("127.0.0.1", port)) as proxy:
+    # From 127.0.0.1 we could get the port of a silent connection, whose socket drops our packets.
+    with socket.create_connection(("127.0.0.1", port), source_address=("127.0.0.2", 0)) as proxy:
         proxy.sendall(message_of(b"", CALL + json.dumps([method, arguments]).encode()))
         return dict(json.loads(proxy.makefile().read()))
 
