@@ -6,9 +6,9 @@
 #include "idempotency/core/export.hpp"
 
 #define IDEMPOTENCY_VERSION_MAJOR 1
-#define IDEMPOTENCY_VERSION_MINOR 10
+#define IDEMPOTENCY_VERSION_MINOR 11
 #define IDEMPOTENCY_VERSION_PATCH 0
-#define IDEMPOTENCY_VERSION "1.10.0"
+#define IDEMPOTENCY_VERSION "1.11.0"
 
 namespace idempotency {
 

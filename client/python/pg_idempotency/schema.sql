@@ -67,8 +67,8 @@ END
 $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
-SET LOCAL idempotency_migrate.version = '1.10';
-SET LOCAL idempotency_migrate.portable_hash = 'f8aa6e7176ae0c110fafe24e55a3ad6c9fc0de3d73616fa6f47572a43eafca10';
+SET LOCAL idempotency_migrate.version = '1.11';
+SET LOCAL idempotency_migrate.portable_hash = '5a53ae72a644577ef6f5e35ae8c0386f13dcb13eafe64edd5f6d491bd8e55eb6';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -543,10 +543,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
 -- Settings.
 
 -- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.10'$$;
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '1.11'$$;
 
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
-CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.10" CHECK (true);
+CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "1.11" CHECK (true);
 
 -- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
 CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
