@@ -45,6 +45,7 @@ SHARED_OPTIONS = {
     "od": "AnNtx",
     "paste": "ds",
     "ps": "op",
+    "readlink": "f",
     "rm": "fr",
     "sed": "Een",
     "seq": "",
@@ -72,7 +73,7 @@ FROM_ENVIRONMENT = {
     "timeout",
 }
 # The scripts go on without these programs, or call them only for the suites of make check.
-OPTIONAL = {"bash", "gem", "git", "node", "npm", "nproc", "sh", "sha256sum", "sudo"}
+OPTIONAL = set("bash gem git idempotency-doctor node npm nproc setsid sh sha256sum sudo".split())
 # apt-get and dpkg are called only where they exist, and setpriv only by root.
 LINUX_ONLY = {"apt-cache", "apt-get", "dpkg", "dpkg-deb", "dpkg-query", "setpriv", "systemctl"}
 BASH_3 = set(

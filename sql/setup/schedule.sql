@@ -1,0 +1,123 @@
+-- Step 3 of setup, in the database of pg_cron: schedules the cleanup, or completes the job that is
+-- there. It reads the setting idempotency_migrate.plan, which plan_job.sql has printed. It sets
+-- idempotency_migrate.job to the job's id, and adds its changes to idempotency_migrate.report.
+DO $$
+DECLARE
+  report text := '';
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_cron') THEN
+    IF NOT current_setting('is_superuser')::boolean THEN
+      RAISE undefined_object USING
+        MESSAGE = format('the database %I does not have the extension pg_cron', current_database()),
+        HINT = 'Let an administrator create it. If cron.database_name names another database, you '
+          'need pg_monitor to read that setting.';
+    END IF;
+    CREATE EXTENSION pg_cron;
+    report := format(E'created the extension pg_cron in the database %I, so a login that dumps that '
+      'database now needs BYPASSRLS: see docs/production.md#backups\n', current_database());
+  ELSIF NOT has_schema_privilege('cron', 'USAGE') THEN
+    RAISE insufficient_privilege USING MESSAGE = 'you may not schedule jobs',
+      HINT = 'An administrator can allow that: see docs/production.md#with-pg_cron.';
+  END IF;
+  PERFORM set_config('idempotency_migrate.report', report, true);
+END
+$$;
+
+-- Finds the job: one with our command, or with our name and role. A running job of a superuser does
+-- not count, because the cleanup should have a restricted role.
+SELECT set_config('idempotency_migrate.job', coalesce((
+  SELECT jobid::text
+  FROM cron.job, CAST(current_setting('idempotency_migrate.plan') AS jsonb) AS plan
+  WHERE database = plan ->> 'database' AND jobname <> ''
+  AND (plan -> 'equal_commands' ? command
+    OR jobname = plan ->> 'name' AND username IN (plan ->> 'cleaner', CURRENT_USER))
+  AND NOT (active AND username IN (SELECT rolname FROM pg_roles WHERE rolsuper))
+  ORDER BY active DESC, username = plan ->> 'cleaner' DESC, jobid
+  LIMIT 1), ''), true) \gset
+
+-- The job's role. Only a superuser may schedule a job for another role.
+DO $$
+DECLARE
+  plan jsonb := current_setting('idempotency_migrate.plan');
+  cleaner name := plan ->> 'cleaner';
+  existing regrole := to_regrole(quote_ident(cleaner));
+  job cron.job := (
+    SELECT j FROM cron.job AS j WHERE jobid::text = current_setting('idempotency_migrate.job'));
+BEGIN
+  IF NOT job.active THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('the job "%s" is switched off, and stays off', job.jobname),
+      HINT = format('To switch it on, run in the database %I: '
+        'SELECT cron.alter_job(%s, active => true);', current_database(), job.jobid);
+  ELSIF job.username <> cleaner THEN
+    RETURN;
+  ELSIF NOT current_setting('is_superuser')::boolean THEN
+    IF job.jobid IS NULL AND existing IS NOT NULL AND cleaner <> CURRENT_USER THEN
+      RAISE insufficient_privilege USING
+        MESSAGE = format('the role %s may have a job already, which you cannot see', existing),
+        HINT = 'An administrator can look into cron.job.';
+    END IF;
+    RETURN;
+  END IF;
+
+  IF existing IS NULL THEN
+    EXECUTE format('CREATE ROLE %I LOGIN IN ROLE idempotency_worker', cleaner);
+    PERFORM set_config('idempotency_migrate.report', format(
+      E'%screated the role %I\n', current_setting('idempotency_migrate.report'), cleaner), true);
+  ELSIF NOT pg_has_role(existing, 'idempotency_worker', 'USAGE')
+    OR EXISTS (SELECT FROM pg_roles WHERE rolsuper AND pg_has_role(existing, oid, 'MEMBER'))
+  THEN
+    RAISE duplicate_object USING MESSAGE = format('the role %s has another purpose', existing),
+      DETAIL = 'The job needs a member of idempotency_worker that cannot become a superuser.',
+      HINT = 'Schedule the job with another role: see docs/operating.md#by-hand.';
+  END IF;
+  EXECUTE format('GRANT CONNECT ON DATABASE %I TO %I', plan ->> 'database', cleaner);
+END
+$$;
+
+-- The job itself. idempotency_schedule_cleanup has the same schedules.
+DO $$
+DECLARE
+  plan jsonb := current_setting('idempotency_migrate.plan');
+  is_superuser boolean := current_setting('is_superuser');
+  seconds integer := plan ->> 'seconds';
+  has_seconds boolean := (
+    SELECT string_to_array(substring(extversion FROM '^[0-9.]+'), '.')::integer[] >= '{1,5}'
+    FROM pg_extension WHERE extname = 'pg_cron');
+  wanted text := CASE
+    WHEN seconds < 60 AND has_seconds THEN seconds || ' seconds'
+    WHEN seconds = 86400 THEN '0 0 * * *'
+    WHEN seconds % 3600 = 0 AND 86400 % seconds = 0 THEN format('0 */%s * * *', seconds / 3600)
+    WHEN seconds % 60 = 0 AND 3600 % seconds = 0 THEN format('*/%s * * * *', seconds / 60)
+  END;
+  -- Any other schedule, such as a time of day, is the operator's choice, and stays.
+  plain_interval text := '^(\d+ seconds|(\*(/\d+)? \*|0 \*/\d+|0 0) \* \* \*)$';
+  job cron.job := (
+    SELECT j FROM cron.job AS j WHERE jobid::text = current_setting('idempotency_migrate.job'));
+  done text := 'kept';
+BEGIN
+  IF job.jobid IS NULL OR job.schedule ~ plain_interval AND job.schedule IS DISTINCT FROM wanted THEN
+    IF wanted IS NULL THEN
+      RAISE invalid_parameter_value USING
+        MESSAGE = 'idempotency.cleanup_interval has no cron schedule',
+        DETAIL = format('It is %s seconds.', seconds),
+        HINT = 'Set it to a number of minutes that divides an hour, or of hours that divides a day.';
+    END IF;
+    done := CASE WHEN job.jobid IS NULL THEN 'scheduled' ELSE 'rescheduled' END;
+    job.jobid := cron.schedule_in_database(coalesce(job.jobname::text, plan ->> 'name'), wanted,
+      coalesce(job.command, plan ->> 'command'), plan ->> 'database',
+      CASE WHEN is_superuser THEN coalesce(job.username, plan ->> 'cleaner') END);
+    SELECT * INTO job FROM cron.job AS j WHERE j.jobid = job.jobid;
+  END IF;
+
+  -- A restored job still has the port of the old server.
+  IF is_superuser AND job.nodeport <> current_setting('port')::integer THEN
+    UPDATE cron.job AS j SET nodeport = current_setting('port')::integer WHERE j.jobid = job.jobid;
+    done := 'corrected the port of';
+  END IF;
+  PERFORM set_config('idempotency_migrate.job', job.jobid::text, true),
+    set_config('idempotency_migrate.report', format('%s%s the job "%s": %s, as %I',
+      current_setting('idempotency_migrate.report'), done, job.jobname, job.schedule, job.username),
+      true);
+END
+$$;
