@@ -6,3 +6,5 @@
 \echo Use "ALTER EXTENSION pg_idempotency UPDATE" to load this file. \quit
 
 -- @changes@
+
+GRANT EXECUTE ON FUNCTION @extschema@.idempotency_install_revoke TO PUBLIC;

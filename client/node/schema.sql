@@ -68,11 +68,34 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.11';
-SET LOCAL idempotency_migrate.portable_hash = '5a53ae72a644577ef6f5e35ae8c0386f13dcb13eafe64edd5f6d491bd8e55eb6';
+SET LOCAL idempotency_migrate.portable_hash = '5a9022fecc6aab4e5069bc99241fd4aa91ecad21682809f51255ab32c85d64e1';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
 -- include their rows.
+
+-- Default privileges may let another role add a trigger to a new table. The cleanup, for example,
+-- would then run that role's code as the table's owner. A foreign key could stop the cleanup.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_revoke(new_table regclass)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  role text;
+BEGIN
+  FOR role IN
+    SELECT DISTINCT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC')
+    FROM pg_class, aclexplode(relacl)
+    WHERE oid = new_table AND grantee <> relowner
+  LOOP
+    EXECUTE format('REVOKE TRIGGER, REFERENCES ON %s FROM %s', new_table, role);
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_revoke IS
+'Internal: revokes TRIGGER and REFERENCES on a new table from all roles but its owner.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
 RETURNS SETOF text
@@ -84,6 +107,7 @@ DECLARE
   principals text := home || '.principals';
   add_constraint text := format(
     'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', principals);
+  revoke_defaults text := format('SELECT %s.idempotency_install_revoke($1)', home);
   database_owner regrole := (SELECT datdba FROM pg_database WHERE datname = current_database());
   create_keys text;
   open_databases text;
@@ -129,6 +153,7 @@ BEGIN
     EXECUTE format('COMMENT ON TABLE %s IS %L', principals,
       'Who sends requests; idempotency keys are valid per principal.');
     EXECUTE add_constraint;
+    EXECUTE revoke_defaults USING principals::regclass;
     RETURN NEXT 'created the table ' || principals;
   END IF;
 
@@ -159,6 +184,7 @@ BEGIN
       USING DETAIL = 'The table of your application has no unique column id of the type uuid.',
       HINT = 'In a schema of its own, pg_idempotency has its own table of principals.';
   END;
+  EXECUTE revoke_defaults USING keys::regclass;
   EXECUTE format('CREATE INDEX ON %s (expires_at)', keys);
   EXECUTE format('COMMENT ON TABLE %s IS %L', keys,
     'Idempotency keys with the final response to each request. '
@@ -495,6 +521,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_install IS
 -- Every role may call these functions, because they run with the privileges of their caller.
 GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_install,
+  @extschema@.idempotency_install_revoke,
   @extschema@.idempotency_install_tables,
   @extschema@.idempotency_install_roles,
   @extschema@.idempotency_install_grants,
@@ -7734,6 +7761,10 @@ BEGIN
       HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
         'has no such name. Choose it with --schema.');
   END;
+  IF settings IS NULL THEN -- the table is new
+    EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home)
+    USING to_regclass(home || '.idempotency_settings');
+  END IF;
   -- The functions have the schema's name in their text, so we record that name too. A renamed
   -- schema then causes an update.
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
