@@ -38,7 +38,8 @@ int main(int argc, char** argv) try {
     for (const doctor::Check& check : doctor::all_checks(options)) {
         names.emplace_back(check.name);
     }
-    app.add_option("--conninfo", options.conninfo, "connection string or URI (default: libpq's environment variables)");
+    app.add_option("--conninfo", options.conninfo,
+                   "database name, connection string or URI (default: libpq's environment variables)");
     app.add_option("--skip", options.skipped, "skip this check (repeatable)")
         ->allow_extra_args(false)
         ->check(CLI::IsMember(names).description("CHECK"));

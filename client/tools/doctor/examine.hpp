@@ -17,7 +17,7 @@ namespace doctor {
 [[nodiscard]] std::vector<Finding> examine(const Options& options);
 
 /// The connection string for another database of the same server.
-/// @param conninfo a libpq connection string or URI
+/// @param conninfo a database's name, or a libpq connection string or URI
 [[nodiscard]] std::string conninfo_for(const std::string& conninfo, const std::string& database);
 
 }  // namespace doctor

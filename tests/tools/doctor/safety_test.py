@@ -18,6 +18,7 @@ from stock_server import BUILD, ROOT, stock_server
 
 LAUNCHER = "FROM pg_stat_activity WHERE backend_type = 'pg_cron launcher'"
 CLEANUP = "CALL public.idempotency_cleanup(NULL::integer)"
+AUDIT = "EXECUTE FUNCTION audit()"
 SOURCES = (ROOT / "client/tools/doctor").glob("*_checks.cpp")
 CHECKS = [name for file in SOURCES for name in re.findall(r'[.]name = "(\w+)"', file.read_text())]
 Finding = dict[str, Any]
@@ -149,6 +150,91 @@ def test_safe_set_up_is_ok(how: str, installer: str, schema: str, role_of_job: s
     install(how, installer, schema)
     schedule(role_of_job, command=f"CALL {schema}.idempotency_cleanup()")
     assert problems() == []
+
+
+def add_trigger(role: str, table: str, action: str = AUDIT) -> None:
+    psql(f"GRANT CREATE ON SCHEMA public TO {role}")
+    psql(
+        f"""CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+        CREATE FUNCTION is_wanted() RETURNS boolean RETURN true;
+        CREATE TRIGGER audit AFTER DELETE ON {table} FOR EACH ROW {action}""",
+        role,
+    )
+
+
+@pytest.mark.parametrize(
+    "how, installer, table, grantee",
+    [
+        ("up", "admin", "idempotency_keys", "idempotency_app"),
+        ("up", "admin", "principals", "PUBLIC"),
+        ("up", "admin", "principals", "pg_database_owner"),
+        ("portable", "shop_owner", "idempotency_settings", "shop_app"),
+    ],
+)
+def test_lesser_role_loses_the_privilege_trigger(
+    how: str, installer: str, table: str, grantee: str
+) -> None:
+    install(how, installer, "ours")
+    psql(f"GRANT TRIGGER ON ours.{table} TO {grantee}")
+    follow_warning("grants", f"{grantee} may create triggers on ours.{table},")
+    assert problems("grants") == []
+
+
+def test_privilege_trigger_is_also_taken_from_those_who_got_it_second_hand() -> None:
+    install("up", schema="ours")
+    psql("GRANT TRIGGER ON ours.idempotency_keys TO shop_app WITH GRANT OPTION")
+    psql("GRANT TRIGGER ON ours.idempotency_keys TO backup", "shop_app")
+    [warning] = [one for one in problems("grants") if one["found"].startswith("shop_app may")]
+    psql("\n".join(warning["remedy"]))
+    assert problems("grants") == []
+
+
+@pytest.mark.parametrize(
+    "action",
+    [AUDIT, "WHEN (is_wanted()) EXECUTE FUNCTION suppress_redundant_updates_trigger()"],
+)
+def test_trigger_of_a_lesser_role_is_disabled_in_each_partition(action: str) -> None:
+    install("up", schema="ours")
+    run(ROOT / "migrations/migrate", "up", login(), ROOT / "migrations/partitioned")
+    psql("GRANT TRIGGER ON ALL TABLES IN SCHEMA ours TO shop_app")
+    add_trigger("shop_app", "ours.idempotency_keys", action)
+    psql("REVOKE TRIGGER ON ALL TABLES IN SCHEMA ours FROM shop_app")
+    follow_warning("grants", "the trigger audit calls a function of shop_app")
+    assert problems("grants") == []
+    assert psql("SELECT DISTINCT tgenabled FROM pg_trigger WHERE tgname = 'audit'") == "D"
+
+
+@pytest.mark.parametrize(
+    "how, installer, author",
+    [
+        ("up", "admin", "admin"),
+        ("portable", "shop_owner", "shop_owner"),
+        ("portable", "shop_owner", "admin"),
+    ],
+)
+def test_trigger_that_gains_no_privilege_is_ok(how: str, installer: str, author: str) -> None:
+    install(how, installer, "ours")
+    psql(f"GRANT ALL ON ALL TABLES IN SCHEMA ours TO {author}")
+    if installer == "shop_owner":
+        psql("GRANT ALL ON ALL TABLES IN SCHEMA ours TO pg_database_owner")
+    add_trigger(author, "ours.idempotency_keys")
+    assert problems("grants") == []
+
+
+def test_triggers_on_the_principals_of_the_application_are_ok() -> None:
+    psql("ALTER SCHEMA public OWNER TO admin; CREATE TABLE principals (id uuid PRIMARY KEY)")
+    psql("GRANT ALL ON principals TO shop_app, idempotency_app")
+    add_trigger("shop_app", "principals")
+    install("up")
+    assert problems("grants") == []
+
+
+def test_plain_name_of_a_database_finds_the_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    install("up", schema="ours")
+    schedule("cleaner")
+    for name, text in {"PGHOST": "localhost", "PGUSER": "admin", "PGPASSWORD": "secret"}.items():
+        monkeypatch.setenv(name, text)
+    assert problems("cleanup_job", "shop") == []
 
 
 def connect_remedy() -> str:
