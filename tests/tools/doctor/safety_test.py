@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -306,8 +307,46 @@ def test_new_job_does_not_take_a_superuser_with_the_usual_name() -> None:
     clean_up_as_pg_cron_would()
 
 
-def test_failed_login_changes_no_password_but_that_of_the_jobs_own_role() -> None:
+def names_setup() -> bool:
+    [warning] = problems("cleanup_job")
+    return "pg_idempotency setup" in "\n".join(warning["remedy"])
+
+
+def test_setup_is_named_with_the_address_of_this_server() -> None:
     install("up")
+    [warning] = problems("cleanup_job")
+    [command] = [line for line in warning["remedy"] if not line.startswith("--")]
+    *program, conninfo = shlex.split(command)
+    assert program == ["$", "sudo", "-u", "postgres", "pg_idempotency", "setup"]
+    query = "SELECT current_database(), pg_postmaster_start_time()"
+    as_postgres = ["sudo", "-u", "postgres", "env", "-u", "PGHOST", "-u", "PGPORT"]
+    assert run(*as_postgres, "psql", "-XAt", conninfo, "-c", query) == psql(query)
+
+
+def test_setup_is_not_named_if_it_would_ask_for_a_service() -> None:
+    install("up")
+    psql("REVOKE ALL ON idempotency_keys FROM idempotency_app")
+    assert not names_setup()
+
+
+def test_setup_is_not_named_while_its_role_could_enter_another_database() -> None:
+    install("up")
+    in_postgres("CREATE DATABASE blog")
+    install("up", database="blog")
+    assert not names_setup()
+    psql("REVOKE CONNECT ON DATABASE blog FROM PUBLIC")
+    assert names_setup()
+
+
+def test_setup_is_not_named_for_the_login_of_a_job_that_it_has_not_made() -> None:
+    install("up")
+    schedule("cleaner")
+    record_run("failed", message="connection failed")
+    assert not names_setup()
+
+
+def test_failed_login_changes_no_password_but_that_of_the_jobs_own_role() -> None:
+    install("portable", "shop_owner")
     schedule("cleaner")
     for _ in ("the shared role", "the job's own role, whose line in the file is out of date"):
         record_run("failed", message="connection failed")
