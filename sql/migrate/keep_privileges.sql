@@ -8,7 +8,9 @@ DECLARE
   pair record;
   item record;
 BEGIN
-  IF NOT current_setting('idempotency_migrate.replace')::boolean THEN
+  IF NOT current_setting('idempotency_migrate.replace')::boolean
+    OR current_setting('idempotency_migrate.renew', true) = 'true'
+  THEN
     RETURN;
   END IF;
 

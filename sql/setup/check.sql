@@ -6,6 +6,7 @@
 --   cleaner         input: the restricted role that a superuser gives to the job
 --   wants_job       input: whether the cleanup will be scheduled
 --   lacks_grants    output: whether this is a new installation, or was restored without privileges
+--   renew           output: whether such a restore has opened the SQL-only functions to PUBLIC
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -14,7 +15,8 @@ DECLARE
   keys regclass := to_regclass(home || '.idempotency_keys');
   lacks_grants boolean :=
     has_table_privilege(to_regrole('idempotency_app'), keys, 'SELECT') IS NOT TRUE;
-  missing name := (SELECT min(s) FROM unnest(services) AS s WHERE to_regrole(quote_ident(s)) IS NULL);
+  missing name := (
+    SELECT min(s) FROM unnest(services) AS s WHERE to_regrole(quote_ident(s)) IS NULL);
   owner regrole;
 BEGIN
   IF missing IS NOT NULL THEN
@@ -64,7 +66,11 @@ BEGIN
         'docs/upgrading.md#security-notice.';
   END IF;
 
-  PERFORM set_config('idempotency_migrate.lacks_grants', lacks_grants::text, true);
+  PERFORM set_config('idempotency_migrate.lacks_grants', lacks_grants::text, true),
+    set_config('idempotency_migrate.renew', EXISTS (
+      SELECT FROM pg_proc
+      WHERE oid = to_regprocedure(home || '.idempotency_cleanup(integer)')
+      AND installed = 'portable' AND proacl IS NULL)::text, true);
 END
 $$;
 

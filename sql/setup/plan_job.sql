@@ -17,7 +17,7 @@ BEGIN
 END
 $$;
 
--- A role that may not read the setting tries pg_cron's default. The next step says if that is wrong.
+-- A role that may not read the setting tries pg_cron's default, which the next step checks.
 SELECT coalesce(
   (SELECT setting FROM pg_settings WHERE name = 'cron.database_name'),
   (SELECT current_database() FROM pg_extension WHERE extname = 'pg_cron'),

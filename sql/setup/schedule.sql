@@ -13,8 +13,8 @@ BEGIN
           'need pg_monitor to read that setting.';
     END IF;
     CREATE EXTENSION pg_cron;
-    report := format(E'created the extension pg_cron in the database %I, so a login that dumps that '
-      'database now needs BYPASSRLS: see docs/production.md#backups\n', current_database());
+    report := format(E'created the extension pg_cron in the database %I, so a login that dumps '
+      'that database now needs BYPASSRLS: see docs/production.md#backups\n', current_database());
   ELSIF NOT has_schema_privilege('cron', 'USAGE') THEN
     RAISE insufficient_privilege USING MESSAGE = 'you may not schedule jobs',
       HINT = 'An administrator can allow that: see docs/production.md#with-pg_cron.';
@@ -96,12 +96,14 @@ DECLARE
     SELECT j FROM cron.job AS j WHERE jobid::text = current_setting('idempotency_migrate.job'));
   done text := 'kept';
 BEGIN
-  IF job.jobid IS NULL OR job.schedule ~ plain_interval AND job.schedule IS DISTINCT FROM wanted THEN
+  IF job.jobid IS NULL
+    OR job.schedule ~ plain_interval AND job.schedule IS DISTINCT FROM wanted
+  THEN
     IF wanted IS NULL THEN
       RAISE invalid_parameter_value USING
         MESSAGE = 'idempotency.cleanup_interval has no cron schedule',
         DETAIL = format('It is %s seconds.', seconds),
-        HINT = 'Set it to a number of minutes that divides an hour, or of hours that divides a day.';
+        HINT = 'Set it to minutes that divide an hour, or to hours that divide a day.';
     END IF;
     done := CASE WHEN job.jobid IS NULL THEN 'scheduled' ELSE 'rescheduled' END;
     job.jobid := cron.schedule_in_database(coalesce(job.jobname::text, plan ->> 'name'), wanted,

@@ -7418,6 +7418,7 @@ $$;
 --             output: the kind that this database will have
 --   switch    input: whether an existing installation of the other kind changes to the wanted kind
 --   version   input: the version of the functions that this SQL brings
+--   renew     optional input: whether the SQL-only installation gets the privileges of a new one
 --   replace   output: whether to replace the functions
 DO $$
 DECLARE
@@ -7500,6 +7501,7 @@ BEGIN
     is_current := true;
   ELSE
     is_current := NOT current_setting('idempotency_migrate.lost')::boolean
+      AND current_setting('idempotency_migrate.renew', true) IS DISTINCT FROM 'true'
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
@@ -7815,7 +7817,9 @@ DECLARE
   pair record;
   item record;
 BEGIN
-  IF NOT current_setting('idempotency_migrate.replace')::boolean THEN
+  IF NOT current_setting('idempotency_migrate.replace')::boolean
+    OR current_setting('idempotency_migrate.renew', true) = 'true'
+  THEN
     RETURN;
   END IF;
 
