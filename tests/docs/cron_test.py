@@ -106,6 +106,14 @@ def job_beside_another_job(shop: Shop) -> None:
 
 
 @scenario
+def readme_shows_the_job_of_the_command(shop: Shop) -> None:
+    shop.shell(SUPERUSER, example("setup-cron-load") + example("setup-command"))
+    job = "SELECT jobname, schedule, command, database, username FROM cron.job"
+    shown = re.findall(r"'([^']+)'", example("readme-cron"))
+    assert shop.psql(SUPERUSER, job, "postgres").split("|") == shown
+
+
+@scenario
 def job_in_the_database_of_the_application(shop: Shop) -> None:
     install_sql_only(shop)
     shop.create_operators()
@@ -121,12 +129,13 @@ def job_in_the_database_of_the_application(shop: Shop) -> None:
 
 @scenario
 def job_on_a_managed_server(shop: Shop) -> None:
-    install_sql_only(shop)
+    shop.create_roles()
     shop.shell(SUPERUSER, example("setup-cron-load"))
     save_password_on_server(shop, "shop_owner")  # the provider lets jobs log in
     shop.psql(SUPERUSER, "CREATE EXTENSION pg_cron; " + example("cron-managed"), "postgres")
-    [statement] = re.findall(r"SELECT cron[^;]+", example("setup-cron"))
-    shop.psql("shop_owner", statement.replace(", 'shop_cleaner'", ""), "postgres")
+    shop.shell("shop_owner", example("setup-command-sql-only"))
+    shop.psql("shop_owner", KEYS)
+    shop.psql(SUPERUSER, "DELETE FROM cron.job_run_details", "postgres")
     assert_that_the_job_cleans_up(shop)
 
 
@@ -146,9 +155,11 @@ def security_notice_repairs_the_set_up_of_1_8(shop: Shop) -> None:
           'CALL public.idempotency_cleanup(NULL::integer)', 'shop')"""
     shop.psql(SUPERUSER, old_set_up)
     shop.psql(SUPERUSER, example("notice-schema"))
-    job = example("setup-cron").replace(example("packages-cleanup"), example("notice-command"))
-    shop.shell(SUPERUSER, job)
+    shop.shell(SUPERUSER, example("update-command"))
     shop.psql(SUPERUSER, example("notice-unschedule"), "postgres")
+    assert shop.psql(SUPERUSER, "SELECT command FROM cron.job", "postgres") == example(
+        "notice-command"
+    )
     assert "must be owner" in shop.psql("shop_owner", "ALTER SCHEMA public RENAME TO a", status=3)
     shop.psql("shop_owner", "CREATE TABLE refunds ()")
     assert_that_the_job_cleans_up(shop)

@@ -38,10 +38,12 @@ read_page() { # PAGE extension|sql-only
   start_afresh
   [ "$1" = docs/setup.md ] || create_database
   case "$1 $2" in
-    docs/setup.md* | README.md*) ;;
-    docs/getting-started.md*) # it continues the README
+    docs/setup.md*) ;;
+    README.md*) earlier_commands setup-cron-load ;;
+    docs/upgrading.md*) earlier_commands setup-extension setup-cron-load setup-cron ;; # the guide of 1.10
+    docs/getting-started.md*) # it continues the README, whose setup would wait a minute for the job
       first_role='a superuser'
-      earlier_commands readme-extension setup-cron-load setup-cron readme-user
+      earlier_commands setup-extension setup-cron-load setup-cron readme-user
       example readme-sql | psql --no-psqlrc --set ON_ERROR_STOP=1 -h localhost -U shop_app shop >/dev/null
       ;;
     *extension) earlier_commands setup-extension ;;

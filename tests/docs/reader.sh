@@ -11,7 +11,6 @@
 # shellcheck shell=bash
 
 search_path=$(tests/support/manual.py example setup-search-path)
-quoted_job=$(tests/support/manual.py example readme-cron)
 port=$(free_port)
 project=$PWD
 checkout=$work/pg_idempotency
@@ -132,11 +131,11 @@ paste_sentence() { # NAME CODE
   esac
 }
 
-# Another way to install is an alternative to the first one of the page, so set_up_test.py gives each a database.
-is_another_installation() { grep -qE '^migrations/migrate (portable|extension|.* --schema) ' "$1"; } # FILE
+# Another way to install is an alternative to the first one of the page, so set_up_test.py and cron_test.py give each a database.
+is_another_installation() { grep -qE '^(migrations/migrate (portable|extension|setup|.* --schema) |CREATE EXTENSION pg_idempotency )' "$1"; } # FILE
 
-# The README quotes this statement from the set-up, where it runs. set_up_test.py compares the two.
-is_quoted_job() { [ "$(<"$1")" = "$quoted_job" ]; } # FILE
+# The README quotes the job that setup has scheduled. cron_test.py compares the two, and schedules the job by hand.
+is_another_job() { grep -q '^SELECT cron.schedule_in_database' "$1"; } # FILE
 
 file_name_of() { sed -nE '1s,^(//|#) (\w+\.\w+)$,\2,p' "$1"; } # BLOCK
 
@@ -149,7 +148,7 @@ paste_page() ( # NAME PART...: the files that manual.py split has written
     name=${part##*/} name=$((10#${name%%_*}))
     IFS= read -r code <"$part" || true
     name="$1, line $name: $code"
-    if is_another_installation "$part" || is_quoted_job "$part"; then continue; fi
+    if is_another_installation "$part" || is_another_job "$part"; then continue; fi
     case $part in
       *.heading)
         close_session

@@ -152,7 +152,7 @@ def test_server_has_the_defaults_of_debian(shop: Shop) -> None:
 
 
 def test_readme_shows_the_lines_of_the_set_up() -> None:
-    assert example("readme-extension") == example("setup-extension")
+    assert example("readme-install").endswith(example("setup-command"))
     assert example("readme-cron") in example("setup-cron")
 
 
@@ -189,7 +189,7 @@ def test_service_of_another_database_is_kept_out(shop: Shop, way: str) -> None:
 def test_existing_database_stays_open_and_a_second_installation_says_so(shop: Shop) -> None:
     shop.shell(SUPERUSER, "createdb shop")
     shop.shell(SUPERUSER, example("setup-database"), status=1)
-    assert "WARNING" not in shop.shell(SUPERUSER, example("readme-extension"))
+    assert "WARNING" not in shop.shell(SUPERUSER, example("setup-extension"))
     assert shop.psql(SUPERUSER, "SELECT has_database_privilege('public', 'shop', 'CONNECT')") == "t"
     steps = example("setup-database") + example("setup-extension")
     said = shop.shell(SUPERUSER, steps.replace("shop", "blog"))
@@ -245,7 +245,8 @@ def test_guide_works_from_installation_to_removal(shop: Shop, service: Service, 
     assert service.order(shop) == "201"
     shop.shell(SUPERUSER, example("production-dump"))
     restore(shop)
-    shop.shell(owner, example("cpp-check"))
+    command = example("setup-command" if owner == SUPERUSER else "setup-command-sql-only")
+    shop.shell(SUPERUSER, command.strip() + " --no-job")  # this reader has a crontab
     assert shop.psql("shop_app", "SELECT idempotency.idempotency_setting('key_format')") == "uuid"
     assert_that_each_role_can_work(shop, service)
 
