@@ -45,6 +45,7 @@ def missing_paths(page: str) -> list[str]:
 
 def unnamed_subjects(page: str) -> list[str]:
     named = {os.path.normpath(path) for path in named_paths(page)}
+    named.add("sql/update.sql")  # each release removes this file, so the page cannot name it
     return [file for file in FILES if re.fullmatch(SUBJECT, file) and file not in named]
 
 
