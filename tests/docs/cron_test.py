@@ -66,7 +66,8 @@ def finding(shop: Shop) -> dict[str, Any]:
 
 
 def follow_the_doctor(shop: Shop) -> None:
-    shop.psql(SUPERUSER, "\n".join(finding(shop)["remedy"]))
+    [command] = [line for line in finding(shop)["remedy"] if not line.startswith("--")]
+    shop.shell(SUPERUSER, command.removeprefix("$ "))
 
 
 def wait_for_run(shop: Shop, expected: str, database: str = "postgres") -> None:

@@ -40,7 +40,7 @@ read_page() { # PAGE extension|sql-only
   case "$1 $2" in
     docs/setup.md*) ;;
     README.md*) earlier_commands setup-cron-load ;;
-    docs/upgrading.md*) earlier_commands setup-extension setup-cron-load setup-cron ;; # the guide of 1.10
+    docs/upgrading.md*) earlier_commands setup-extension setup-cron-load setup-cron ;;
     docs/getting-started.md*) # it continues the README, whose setup would wait a minute for the job
       first_role='a superuser'
       earlier_commands setup-extension setup-cron-load setup-cron readme-user
