@@ -31,6 +31,13 @@ migrations() {
   as_postgres /usr/share/idempotency/migrations/migrate up "$conninfo" &&
     as_postgres psql --set ON_ERROR_STOP=1 --dbname shop --file "$examples/orders/schema.sql"
 }
+# In a database of its own, because the story needs the tables in public.
+set_up() {
+  as_postgres createdb wiki && as_postgres createuser wiki_app &&
+    as_postgres psql --dbname postgres --command 'REVOKE CONNECT ON DATABASE shop, wiki FROM PUBLIC' &&
+    as_postgres pg_idempotency setup "${conninfo/dbname=shop/dbname=wiki}" --service wiki_app --no-job &&
+    dpkg --listfiles idempotency-tools | grep -x /usr/share/man/man1/pg_idempotency.1.gz
+}
 tools() {
   as_postgres idempotency-doctor --conninfo "$conninfo" --skip cleanup_job &&
     idempotency-openapi lint "$examples/openapi.yaml" &&
@@ -60,6 +67,7 @@ purge() {
   # shellcheck disable=SC2086
   apt-get -q -y purge $names
   while read -r file; do
+    if [ -L "$file" ] && [ ! -e "$file" ]; then echo "the link $file is still there"; return 1; fi
     if [ -e "$file" ] && { [ ! -d "$file" ] || [[ $file == *idempotency* ]]; }; then echo "$file is still there"; return 1; fi
   done <"$work/files"
 }
@@ -71,6 +79,7 @@ test_that create_extension_finds_it extension
 test_that migrate_makes_the_tables migrations
 test_that autopkgtest_passes as_postgres /packages/replay
 test_that the_tools_run tools
+test_that pg_idempotency_sets_up_a_database set_up
 test_that cmake_finds_the_library with_cmake
 test_that pkg_config_finds_the_library with_pkg_config
 test_that the_library_is_shared shared

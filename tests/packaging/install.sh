@@ -84,6 +84,19 @@ tools() {
     "$tool/$name" --help && [ -e "$work/root/usr/share/man/man1/$name.1" ] || return 1
   done
 }
+# The link is relative, so it finds the migrations of its own prefix, wherever that is.
+command_works() { # PREFIX
+  [ "$(realpath "$1/bin/pg_idempotency")" = "$(realpath "$1/share/idempotency/migrations/migrate")" ] &&
+    ends_with 0 'setup CONNINFO' "$1/bin/pg_idempotency" --help && "$1/bin/pg_idempotency" lint
+}
+command_under_another_prefix() { cmake --install "$work/build" --prefix "$work/moved" && command_works "$work/moved"; }
+# Prints the verbs and options of the usage that the page lacks.
+missing_in_the_man_page() {
+  local word
+  for word in $(migrations/migrate --help | sed -nE 's/^(usage:)? *(migrate|pg_idempotency) ([a-z]+) .*/\3/p') $(migrations/migrate --help | grep -oE -e '--[a-z-]+'); do
+    grep -qE -e "^\.BI? $word( |$)" "$work/root/usr/share/man/man1/pg_idempotency.1" || echo "$word"
+  done
+}
 migrations() { diff -r migrations "$work/root/usr/share/idempotency/migrations" && diff -r -x 'pg_idempotency*' -x partitions.sql -x update.sql -x released -x '*.sh' -x README.md sql "$work/root/usr/share/idempotency/sql" && "$work/root/usr/share/idempotency/migrations/migrate" lint; }
 
 # PGXN's specification 1.0.0: what it requires, in the forms that it requires.
@@ -134,6 +147,10 @@ test_that no_header_of_the_application_is_taken_for_ours headers_beside_namesake
 test_that the_license cmp LICENSE "$work/root/usr/share/doc/idempotency/LICENSE"
 test_that tools_and_their_man_pages tools
 test_that migrations_and_their_script migrations
+test_that the_steps_of_the_setup diff -r sql/setup "$work/root/usr/share/idempotency/sql/setup"
+test_that pg_idempotency_is_migrate command_works "$work/root/usr"
+test_that pg_idempotency_is_migrate_under_another_prefix command_under_another_prefix
+test_that its_man_page_has_all_verbs_and_options finds_nothing missing_in_the_man_page
 test_that the_extension_is_where_the_server_looks extension_files
 if all_combinations; then
   test_that every_adapter_compiles adapter_headers
