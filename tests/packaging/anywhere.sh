@@ -58,7 +58,7 @@ test_that 'C++: FetchContent' cpp_service
 only_the_extension() {
   git clone --quiet . "$work/pgxs" && mkdir "$work/no_cmake" && ln -s /bin/false "$work/no_cmake/cmake" &&
     find "$cluster/root" -name 'pg_idempotency*' -delete &&
-    example readme-install | sed '/apt-get/d; s/^sudo //' | env --chdir="$work/pgxs" PATH="$work/no_cmake:$PATH" DESTDIR="$cluster/root" bash -e &&
+    example install-extension-alone | sed '/apt-get/d; s/^sudo //' | env --chdir="$work/pgxs" PATH="$work/no_cmake:$PATH" DESTDIR="$cluster/root" bash -e &&
     new_database pgxs && sql pgxs 'CREATE EXTENSION pg_idempotency' 'SELECT idempotency_install()'
 }
 test_that 'the extension: PGXS alone' only_the_extension

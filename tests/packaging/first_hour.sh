@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Two newcomers, each with a fresh Debian, type the manual word by word as ordinary users. The first follows
 # docs/getting-started.md to a restored dump. The second follows README.md, the installation, and the first screens for
-# Node and Python. Prints each command with its time.
+# Node and Python. Prints each command with its time. A third machine runs the steps of the Dockerfile.
 # Called by tests/run.sh, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
 
@@ -35,8 +35,7 @@ commands_of() { # LABEL...
       END { flush() }'
   done
 }
-pasted() { typed "$(tests/support/manual.py example "$1")"; } # LABEL
-psql_with() {                                                 # OPTIONS LABEL...
+psql_with() { # OPTIONS LABEL...
   local label
   echo "psql --no-psqlrc --set ON_ERROR_STOP=1 $1 <<'SQL'"
   for label in "${@:2}"; do tests/support/manual.py example "$label"; done
@@ -45,11 +44,7 @@ psql_with() {                                                 # OPTIONS LABEL...
 typed() { printf '%s\0' "$@"; }                                                             # COMMAND...
 save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$'\nFILE'; } # LABEL FILE
 {
-  commands_of start-build install-server setup-database setup-examples
-  pasted setup-extension
-  commands_of setup-cron-load
-  pasted setup-cron
-  commands_of start-folder
+  commands_of start-build install-server setup-database setup-examples setup-cron-load setup-command start-folder
   save start-source main.cpp
   save start-cmake CMakeLists.txt
   commands_of start-compile start-requests
@@ -65,8 +60,12 @@ save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$
   commands_of production-doctor start-stop
 } >"$home/tutorial"
 {
-  commands_of readme-demo readme-install install-server setup-database setup-examples
-  pasted readme-extension
+  commands_of readme-demo
+  # On a new machine, the database, its login and pg_cron come before the last command.
+  commands_of readme-install | head --zero-terminated --lines=-1
+  commands_of install-server setup-database setup-examples setup-cron-load
+  commands_of readme-install | tail --zero-terminated --lines=1
+  typed job_has_run
   commands_of readme-user
   psql_with '-h localhost -U shop_app shop' readme-sql readme-sql-error
 
@@ -92,6 +91,7 @@ replays() { # the second request gets the first response
   curl "${order[@]}"
   curl "${order[@]}" | grep -i '^Idempotent-Replay: true'
 }
+job_has_run() { psql postgres -Atc "SELECT status FROM cron.job_run_details WHERE database = 'shop'" | grep -x succeeded; }
 has_cleaned_up() { [ "$(psql shop -Atc 'SELECT count(*) FROM idempotency.idempotency_keys')" = 0 ]; }
 has_orders() { [ "$(psql shop -Atc 'SELECT count(*) FROM orders')" = "$1" ]; }
 createuser() { ~/pg_idempotency/tests/support/stock/createuser "$@"; } # types the password
@@ -104,20 +104,17 @@ while IFS= read -r -d '' line <&3; do
 done 3<"$1"
 SHELL
 chroot "$machine" chown -R dev /home/dev
+
+in_image() { tests/support/chroot.sh run "$work/$1" "PGPORT=$(free_port) /home/dev/pg_idempotency/tests/packaging/image.sh ${*:2}"; } # MACHINE STAGE [FILE]
+cp -a "$machine" "$work/production"
+tests/support/manual.py example container >"$work/production/root/container"
+test_that 'the Dockerfile builds the extension' in_image production extension
+cp -a "$work/production" "$work/default"
+test_that 'its default target has the tables, and says how to restore' in_image default default
+test_that 'its target production installs nothing, and can be set up' in_image production production /root/container
+rm -rf --one-file-system "$work/default" "$work/production"
+
 cp -a "$machine" "$work/tutorial"
 tests/support/chroot.sh run "$work/tutorial" 'su dev --login --command "bash ~/type ~/tutorial"' || failed=1
 rm -rf --one-file-system "$work/tutorial"
 tests/support/chroot.sh run "$machine" 'su dev --login --command "bash ~/type ~/readme"' || failed=1
-
-# The commands of the Dockerfile, in place of PostgreSQL's own image.
-image() {
-  {
-    printf '%s\n' 'set -e' 'export PG_MAJOR=$(ls /usr/lib/postgresql) POSTGRES_USER=postgres POSTGRES_DB=image' 'mkdir /docker-entrypoint-initdb.d' \
-      'cd /home/dev/pg_idempotency && mkdir /tmp/source' 'cp -r --parents $(sed -n "s/^!//p" .dockerignore) /tmp/source'
-    awk '/^RUN / { sub(/^RUN /, ""); run = 1 } run' Dockerfile
-    printf '%s\n' 'pg_ctlcluster -o "-c listen_addresses=" "$PG_MAJOR" main start' 'cd /' 'runuser -u postgres createdb image' \
-      'runuser -u postgres /docker-entrypoint-initdb.d/idempotency.sh' "runuser -u postgres -- psql image -c 'SELECT idempotency_version()'"
-  } >"$machine/root/image"
-  tests/support/chroot.sh run "$machine" 'bash /root/image'
-}
-test_that 'the Dockerfile makes a server with the tables' image
