@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.11';
-SET LOCAL idempotency_migrate.portable_hash = '5a9022fecc6aab4e5069bc99241fd4aa91ecad21682809f51255ab32c85d64e1';
+SET LOCAL idempotency_migrate.portable_hash = '3c3ae245e6b4d2a252cdf1be7af0e8638f48bff5fc448470e575ea09d0216ab6';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -4929,6 +4929,9 @@ BEGIN
         'After you have scheduled a job, confirm its first run in cron.job_run_details.',
       HINT = CASE
         -- Whoever controls our schema decides what the job runs, so it must not be a superuser's.
+        WHEN cron_database = current_database() THEN
+          'As a superuser, run: CREATE EXTENSION pg_cron; A login that dumps this database then '
+          'needs BYPASSRLS. Call this function again as a restricted member of idempotency_worker.'
         WHEN cron_is_loaded THEN format(
           'Choose a member of idempotency_worker that is not a superuser, and schedule its job in '
             'the database %s. The schedule is %L, and the command is %L.',

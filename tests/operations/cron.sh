@@ -27,6 +27,7 @@ sql postgres 'CREATE ROLE worker LOGIN IN ROLE idempotency_worker'
 
 # pg_cron is loaded, and lives in the database postgres.
 test_that it_is_an_undefined_object refuses 'ERROR:  42704' postgres 'SELECT idempotency_schedule_cleanup()'
+test_that the_hint_creates_pg_cron refuses 'CREATE EXTENSION pg_cron;' postgres 'SELECT idempotency_schedule_cleanup()'
 sql postgres 'CREATE EXTENSION pg_cron'
 test_that the_hint_names_the_database_of_pg_cron refuses 'its job in the database postgres.' app 'SELECT idempotency_schedule_cleanup()'
 migrations/migrate portable dbname=app >/dev/null # so that one job runs the function in PL/pgSQL

@@ -78,7 +78,7 @@ OPTIONAL = set("bash gem git idempotency-doctor node npm nproc setsid sh sha256s
 LINUX_ONLY = {"apt-cache", "apt-get", "dpkg", "dpkg-deb", "dpkg-query", "setpriv", "systemctl"}
 BASH_3 = set(
     """. : [ break cd command continue echo eval exec exit false jobs kill printf pwd read return
-    set shift shopt test trap true unset wait""".split()
+    set shift shopt test trap true umask unset wait""".split()
 )
 
 NEWER_SYNTAX = {
@@ -231,7 +231,7 @@ def test_recipes_are_portable(goal: str) -> None:
         'grep -E "a||b" file',
         "sed -n -E 's/(a|)b//p' file",
         "grep -E -m 1 '(|a)b' file",
-        "setsid server &",
+        "nohup server &",
         "realpath -m build",
         "sed -i s/a/b/ file",
         "sed '0,/a/d' file",
