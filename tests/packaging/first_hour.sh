@@ -44,13 +44,15 @@ psql_with() { # OPTIONS LABEL...
 typed() { printf '%s\0' "$@"; }                                                             # COMMAND...
 save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$'\nFILE'; } # LABEL FILE
 {
-  commands_of start-build install-server setup-database setup-examples setup-cron-load setup-command start-folder
+  commands_of start-build install-server setup-database setup-examples setup-cron-load
+  typed add_neighbours
+  commands_of setup-command start-folder
   save start-source main.cpp
   save start-cmake CMakeLists.txt
   commands_of start-compile start-requests
   typed replays
   commands_of start-cleanup
-  typed has_cleaned_up replays
+  typed has_cleaned_up replays neighbours_work
   psql_with shop accept-any-uuid
   psql_with shop start-keep-bytes
   commands_of start-stop production-dump
@@ -94,6 +96,20 @@ replays() { # the second request gets the first response
 job_has_run() { psql postgres -Atc "SELECT status FROM cron.job_run_details WHERE database = 'shop'" | grep -x succeeded; }
 has_cleaned_up() { [ "$(psql shop -Atc 'SELECT count(*) FROM idempotency.idempotency_keys')" = 0 ]; }
 has_orders() { [ "$(psql shop -Atc 'SELECT count(*) FROM orders')" = "$1" ]; }
+add_neighbours() { # another application with a job of its own, and a reporting login
+  psql postgres --set ON_ERROR_STOP=1 <<'SQL' &&
+CREATE ROLE wiki LOGIN PASSWORD 'wiki';
+CREATE ROLE reporter LOGIN PASSWORD 'reporter' IN ROLE pg_read_all_data;
+CREATE DATABASE wiki OWNER wiki;
+CREATE EXTENSION pg_cron;
+SELECT cron.schedule_in_database('wiki', '* * * * *', 'BEGIN; SELECT; COMMIT', 'wiki', 'wiki');
+SQL
+    sudo -u postgres sh -c 'umask 077; echo localhost:*:wiki:wiki:wiki >~/.pgpass'
+}
+neighbours_work() {
+  PGPASSWORD=reporter psql -h localhost -U reporter wiki -c 'SELECT' &&
+    psql postgres -Atc "SELECT count(*) > 3 AND bool_and(status <> 'failed') FROM cron.job_run_details WHERE database = 'wiki'" | grep -x t
+}
 createuser() { ~/pg_idempotency/tests/support/stock/createuser "$@"; } # types the password
 while IFS= read -r -d '' line <&3; do
   began=$SECONDS
