@@ -54,7 +54,7 @@ def test_help_names_the_program_as_it_was_called(tmp_path: Path) -> None:
     ["setup", "setup a b", "setup a --service", "setup a --dry-run", "up a --no-job", "remove a"],
 )
 def test_wrong_arguments_get_the_usage(arguments: str) -> None:
-    command = [ROOT / "migrations/migrate", *arguments.split()]
+    command = [f"{ROOT}/migrations/migrate", *arguments.split()]
     ended = subprocess.run(command, capture_output=True, text=True)
     assert (ended.returncode, ended.stderr[:6]) == (2, "usage:")
 
