@@ -93,7 +93,7 @@ BEGIN
   ), login AS (
     SELECT rolname,
       EXISTS (SELECT FROM unnest(services) AS s WHERE pg_has_role(oid, s, 'MEMBER')) AS is_service,
-      pg_has_role(oid, app, 'USAGE') OR pg_has_role(oid, worker, 'USAGE') AS is_member
+      pg_has_role(oid, app, 'MEMBER') OR pg_has_role(oid, worker, 'MEMBER') AS is_member
     FROM pg_roles
     WHERE rolcanlogin AND EXISTS (TABLE other)
   ), opening (rolname, datname) AS (

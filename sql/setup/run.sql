@@ -71,9 +71,10 @@ BEGIN
   IF run.status = 'failed' THEN
     RAISE object_not_in_prerequisite_state USING MESSAGE = 'the run of the job has failed',
       DETAIL = btrim(run.return_message, E' \n'),
-      HINT = format('The job logs in as %I at %s. So pg_hba.conf has to admit it, and the '
-        'server''s password file needs its password. This command adds the restricted role''s '
-        'if you run it on the server as its system user. See docs/production.md#with-pg_cron.',
+      HINT = format('If the connection has failed, check that pg_hba.conf admits %I at %s, and '
+        'that the server''s password file has its password. This command adds that of the '
+        'restricted role if you run it on the server as its system user. '
+        'See docs/production.md#with-pg_cron.',
         job.username, job.nodename);
   END IF;
 END

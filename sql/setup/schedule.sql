@@ -55,7 +55,7 @@ BEGIN
     IF job.jobid IS NULL AND existing IS NOT NULL AND cleaner <> CURRENT_USER THEN
       RAISE insufficient_privilege USING
         MESSAGE = format('the role %s may have a job already, which you cannot see', existing),
-        HINT = 'An administrator can look into cron.job.';
+        HINT = 'An administrator can look into cron.job. If the job is there, pass --no-job.';
     END IF;
     RETURN;
   END IF;
@@ -105,7 +105,9 @@ BEGIN
         DETAIL = format('It is %s seconds.', seconds),
         HINT = 'Set it to minutes that divide an hour, or to hours that divide a day.';
     END IF;
-    done := CASE WHEN job.jobid IS NULL THEN 'scheduled' ELSE 'rescheduled' END;
+    done := CASE WHEN job.jobid IS NULL THEN 'scheduled' ELSE format(
+      E'the schedule was %s, which is not idempotency.cleanup_interval\nrescheduled', job.schedule)
+    END;
     job.jobid := cron.schedule_in_database(coalesce(job.jobname::text, plan ->> 'name'), wanted,
       coalesce(job.command, plan ->> 'command'), plan ->> 'database',
       CASE WHEN is_superuser THEN coalesce(job.username, plan ->> 'cleaner') END);

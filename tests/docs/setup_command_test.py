@@ -190,6 +190,17 @@ def test_login_that_inherits_from_the_service_cannot_enter_another_database(shop
     assert "editor could read" in refusal(shop, NO_JOB.replace("shop", "wiki"))
 
 
+def test_login_that_has_to_set_its_role_cannot_enter_this_database(shop: Shop) -> None:
+    application(shop, "wiki")
+    shop.shell(SUPERUSER, NO_JOB.replace("shop", "wiki"))
+    logins = """
+        CREATE ROLE authenticator LOGIN NOINHERIT IN ROLE wiki_app;
+        REVOKE CONNECT ON DATABASE wiki FROM PUBLIC;
+        ALTER ROLE wiki_app NOLOGIN"""
+    shop.psql(SUPERUSER, logins)
+    assert "authenticator could read" in refusal(shop, NO_JOB)
+
+
 def test_update_keeps_the_keys_and_what_the_operator_has_revoked(shop: Shop) -> None:
     released = "SCHEMA idempotency VERSION '1.10';\nSELECT"
     shop.shell(

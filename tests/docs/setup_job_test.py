@@ -96,7 +96,7 @@ def schedule_follows_the_setting_as_in_schedule_cleanup(shop: Shop) -> None:
     shop.psql(SUPERUSER, "SELECT idempotency.idempotency_configure('cleanup_interval', '7min')")
     assert "has no cron schedule" in shop.shell(SUPERUSER, SETUP, status=3)
     shop.psql(SUPERUSER, "SELECT idempotency.idempotency_configure('cleanup_interval', '2 hours')")
-    shop.shell(SUPERUSER, SETUP)
+    assert "was */5 * * * *" in shop.shell(SUPERUSER, SETUP)
     assert jobs(shop) == "0 */2 * * *|shop_cleaner"
     hint = shop.psql(SUPERUSER, "SELECT idempotency.idempotency_schedule_cleanup()", status=3)
     assert "'0 */2 * * *'" in hint
@@ -203,6 +203,7 @@ def owner_adds_no_job_beside_one_that_it_cannot_see(shop: Shop) -> None:
     shop.shell(SUPERUSER, example("setup-sql-only") + example("setup-cron"))
     admin(shop, example("cron-managed"))
     assert "may have a job already" in shop.shell(SUPERUSER, AS_OWNER, status=3)
+    shop.shell(SUPERUSER, f"{AS_OWNER} --no-job")
     assert jobs(shop) == "*/5 * * * *|shop_cleaner"
 
 
