@@ -147,7 +147,9 @@ void Call::report_refusal(const http::Response& response, Clock::duration claim_
         return;
     }
     report(Event::Kind::refused, response.status, code_of(response), claim_duration);
-    if (const auto advice = advice_for(response, marks_first)) {
+    const std::shared_ptr<const store::Installation> installation = service->installation();
+    const std::string principals = installation ? installation->schema + ".principals" : "principals";
+    if (const auto advice = advice_for(response, marks_first, principals)) {
         warn(*advice);
     }
 }

@@ -6,7 +6,7 @@
 
 namespace idempotency {
 
-std::optional<std::string_view> advice_for(const http::Response& refusal, bool marks_first) {
+std::optional<std::string> advice_for(const http::Response& refusal, bool marks_first, const std::string& principals) {
     using nlohmann::json;
     const json problem = json::parse(refusal.body, nullptr, false);
     if (!problem.is_object()) {
@@ -28,8 +28,9 @@ std::optional<std::string_view> advice_for(const http::Response& refusal, bool m
                " response, and needs jobs and emails to wait for on_commit.";
     }
     if (problem.value("code", "") == "unknown_principal") {
-        return "a request got a 401, because its user has no row in the table principals. To add such users, set the"
-               " option create_principals to true.";
+        return "a request got a 401, because its user has no row in the table " + principals +
+               ". To add such users, set the option create_principals to true. If your users are in another"
+               " table principals, first see docs/operating.md#existing-tables.";
     }
     const bool has_wrong_format = problem.value(json::json_pointer("/errors/0/code"), "") == "invalid_format";
     const bool accepts_text = problem.value("detail", "").ends_with("visible characters.");

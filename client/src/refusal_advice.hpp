@@ -3,7 +3,6 @@
 
 #include <optional>
 #include <string>
-#include <string_view>
 
 #include "idempotency/http.hpp"
 
@@ -12,7 +11,9 @@ namespace idempotency {
 /// Returns the advice to log for `refusal`, a problem document from idempotency_open or idempotency_close. There is
 /// advice only if an option can prevent the refusal.
 /// @param marks_first whether the key got its mark before the handler ran, and not with a write
-[[nodiscard]] std::optional<std::string_view> advice_for(const http::Response& refusal, bool marks_first);
+/// @param principals  the name of that table, as the log shows it
+[[nodiscard]] std::optional<std::string> advice_for(const http::Response& refusal, bool marks_first,
+                                                    const std::string& principals);
 
 /// The member `code` of a problem document, or an empty string for any other response.
 [[nodiscard]] std::string code_of(const http::Response& refusal);

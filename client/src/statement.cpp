@@ -6,6 +6,8 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "response_checks.hpp"
+
 namespace idempotency {
 namespace {
 
@@ -194,9 +196,13 @@ std::string with_request(std::string_view statement, std::string_view then) {
 bool is_made_with_request(std::string_view sql) { return sql.starts_with("WITH "); }
 
 bool is_about(const http::Request& request, const Error& error) {
-    // The errors for a text that is too long, or not a valid value of its type. All other errors of class 22, such as a
-    // division by zero, come from a calculation.
-    constexpr std::array<std::string_view, 7> unreadable{"22001", "22003", "22007", "22008", "22021", "22P02", "22P05"};
+    // The messages for invalid bytes, and for a character that the database lacks, quote an encoding and no value.
+    if (error.sqlstate() == "22P05" || (error.sqlstate() == "22021" && !is_text(request.body))) {
+        return true;
+    }
+    // The errors for a text that is too long or not a valid value of its type, and for JSON of another shape. All other
+    // errors of class 22, such as a division by zero, come from a calculation.
+    constexpr std::array<std::string_view, 7> unreadable{"22001", "22003", "22007", "22008", "22021", "22023", "22P02"};
     if (std::ranges::find(unreadable, error.sqlstate()) == unreadable.end()) {
         return false;
     }

@@ -40,6 +40,7 @@ TEST_F(Advice, UnknownPrincipalNamesTheOptionOnce) {
         driven.says("respond", 401, json::object(), in_hex(R"({"code": "unknown_principal"})"));
     }
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("create_principals")));
+    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr(R"("Own".principals)")));
 }
 
 TEST_F(Advice, IgnoredKeyOfAWriteWarnsOnce) {
