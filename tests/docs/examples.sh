@@ -13,7 +13,7 @@ install_library
 export CMAKE_PREFIX_PATH=${PKG_CONFIG_PATH%/lib*} # in place of /usr/local
 export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1 npm_config_audit=false npm_config_prefer_offline=true
 pages=("$@")
-[ $# -gt 0 ] || mapfile -t pages < <(find README.md docs client/docs migrations -name '*.md' | grep -vE '/(site/.*|messages.md|packages.md|production.md|recipes.md|CHANGELOG.md)$' | sort)
+[ $# -gt 0 ] || mapfile -t pages < <(find README.md docs client/docs migrations -name '*.md' | grep -vE '/(site/.*|messages.md|packages.md|production.md|recipes.md|CHANGELOG.md)$|^migrations/README' | sort)
 parts=$work/parts
 for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$page"; done
 
