@@ -129,14 +129,20 @@ Datum sha256_argument(const pg::Arguments& arguments, int index) {
     return arguments.datum(index);
 }
 
-TimestampTz time_argument(const pg::Arguments& arguments, int index) {
-    const TimestampTz at =
-        arguments.is_null(index) ? GetCurrentTimestamp() : DatumGetTimestampTz(arguments.datum(index));
+TimestampTz time_of(std::optional<Datum> given) {
+    if (!given) {
+        return GetCurrentTimestamp();
+    }
+    const TimestampTz at = DatumGetTimestampTz(*given);
     if (TIMESTAMP_NOT_FINITE(at)) {
         pg::fail(ERRCODE_INVALID_PARAMETER_VALUE, "\"at\" must be finite", {},
                  "Leave it out to use the server's clock.");
     }
     return at;
+}
+
+TimestampTz time_argument(const pg::Arguments& arguments, int index) {
+    return time_of(arguments.is_null(index) ? std::nullopt : std::optional(arguments.datum(index)));
 }
 
 Request request_arguments(const pg::Arguments& arguments, const Uuid& principal_id, const Uuid& key, int ttl_index) {

@@ -38,6 +38,11 @@ struct Claim {
 /// @throws pg::ServerError 22004 for a NULL, 22023 if it does not have 32 bytes
 [[nodiscard]] Datum sha256_argument(const pg::Arguments& arguments, int index);
 
+/// The time of a request.
+/// @param given timestamptz; nothing for the server's clock
+/// @throws pg::ServerError 22023 if the time is infinite
+[[nodiscard]] TimestampTz time_of(std::optional<Datum> given);
+
 /// The argument "at", by default the server's clock.
 [[nodiscard]] TimestampTz time_argument(const pg::Arguments& arguments, int index);
 

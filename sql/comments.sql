@@ -10,7 +10,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_begin(
   uuid, uuid, text, bytea, interval, timestamptz) IS
 'Claims a key for this transaction. `outcome` is `started` (run the operation, then call '
 '`idempotency_complete`), `replay` (send the stored response), `reuse` (the key belongs to '
-'another request) or `in_progress`. Example: see README.md.';
+'another request) or `in_progress`. `at` replaces PostgreSQL''s clock: it becomes `created_at`, '
+'and decides whether a stored key has expired. Start a test''s clock at the present, not in the '
+'past. The cleanup keeps PostgreSQL''s clock, so a key that is already expired by that clock when '
+'its response is stored gets its whole `ttl` again. Example: see README.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_complete(uuid, uuid, integer, jsonb, uuid) IS
 'Stores the final response of a key that this transaction started: a success, or a final error '
@@ -20,8 +23,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_complete(uuid, uuid, integer, jsonb,
 COMMENT ON FUNCTION @extschema@.idempotency_save_final(
   uuid, uuid, text, bytea, integer, jsonb, uuid, interval, timestamptz) IS
 'Stores a final error after you rolled back the whole transaction. Send the response that the '
-'function returns, because another request with the key may have been faster. '
-'Example: see README.md.';
+'function returns, because another request with the key may have been faster. `at` is the time, '
+'as in `idempotency_begin`. Example: see README.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_key(text[]) IS
 'Makes a key from other values. The same values always give the same key. '
@@ -56,8 +59,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_begin_request(
   uuid, text, text, bytea, text, text, interval, timestamptz) IS
 'Begins an HTTP request. `key` is the `Idempotency-Key` header. If `status` is null, run the '
 'operation, then call `idempotency_end_request`. Otherwise send the returned response. If an '
-'error''s detail is a JSON object, roll back and send the response in it. '
-'Example: see client/examples/story.sql.';
+'error''s detail is a JSON object, roll back and send the response in it. `at` is the time, as '
+'in `idempotency_begin`. Example: see client/examples/story.sql.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_request(
   uuid, text, integer, text, boolean, uuid, text) IS
@@ -75,7 +78,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_find_request(
   uuid, text, bytea, text, text, timestamptz) IS
 'Looks a key up like `idempotency_begin_request`, but neither claims nor waits, so it works on a '
 'standby. A null `status` means that no response is committed: the request is unknown or still '
-'running. Without `request_sha256`, any request with the key matches. '
+'running. Without `request_sha256`, any request with the key matches. `at` replaces '
+'PostgreSQL''s clock in deciding whether the key has expired. '
 'Example: SELECT status, body FROM idempotency_find_request(idempotency_key(''partner''), '
 '''01890a5d-ac96-7b7c-8f89-37c3d0a6c001'');';
 

@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.11';
-SET LOCAL idempotency_migrate.portable_hash = '3c3ae245e6b4d2a252cdf1be7af0e8638f48bff5fc448470e575ea09d0216ab6';
+SET LOCAL idempotency_migrate.portable_hash = '5e3de7f1db115ca95e1a22256a214e83a168caac84f8a9f0e27c8f206169b372';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1952,14 +1952,14 @@ BEGIN
   AND k.request_sha256 = fingerprint
   -- We want the planner to use the primary key. clock_timestamp() is volatile, so it rules out the
   -- index on expires_at.
-  AND k.expires_at > clock_timestamp();
+  AND k.expires_at > coalesce((given ->> 'at')::timestamptz, clock_timestamp());
   IF FOUND THEN
     RETURN NULL;
   END IF;
 
   claim := @extschema@.idempotency_claim(
     principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval,
-    NULL::timestamptz, true, id);
+    (given ->> 'at')::timestamptz, true, id);
   IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
     claim := (@extschema@.idempotency_claim_over_draft(
       principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval,
@@ -3725,6 +3725,7 @@ DECLARE
   fingerprint bytea;
   older bytea[];
   ttl interval;
+  at timestamptz;
   candidate bytea;
   is_usual_key boolean;
   is_labelled boolean := false;
@@ -3755,6 +3756,7 @@ BEGIN
       "correlation_id": "a string",
       "tenant": "a string",
       "ttl": "a string",
+      "at": "a string",
       "step": "a string",
       "attempt": "a string",
       "form_keys": "an array of strings",
@@ -3770,6 +3772,14 @@ BEGIN
     END IF;
     form_key := @extschema@.idempotency_form_key(request -> 'form_keys');
     is_guest := request -> 'guest' = 'true';
+    IF request ->> 'at' IS NOT NULL THEN
+      at := (request ->> 'at')::timestamptz;
+      -- Attempts and drafts go by the server's clock.
+      IF form_key IS NOT NULL OR request ->> 'attempt' IS NOT NULL THEN
+        PERFORM @extschema@.idempotency_refuse_member(
+          'request', 'at', 'left out for an attempt or a form');
+      END IF;
+    END IF;
   END IF;
   IF request ? 'attempt' THEN
     attempt := @extschema@.idempotency_attempt_of(request);
@@ -3854,14 +3864,12 @@ BEGIN
   END IF;
 
   claim := @extschema@.idempotency_claim(
-    principal, coalesce(step_key, key), action, fingerprint, ttl,
-    NULL::timestamptz, true, key, attempt);
+    principal, coalesce(step_key, key), action, fingerprint, ttl, at, true, key, attempt);
   IF claim.outcome <> 'started' THEN
     FOREACH candidate IN ARRAY coalesce(older, '{}') LOOP
       EXIT WHEN claim.outcome <> 'reuse';
       claim := @extschema@.idempotency_claim(
-        principal, coalesce(step_key, key), action, candidate, ttl,
-        NULL::timestamptz, true, key, attempt);
+        principal, coalesce(step_key, key), action, candidate, ttl, at, true, key, attempt);
     END LOOP;
     IF claim.outcome IN ('reuse', 'in_progress') AND step_key IS NULL THEN
       key_after_redirects := @extschema@.idempotency_follow_redirects(
@@ -3871,7 +3879,7 @@ BEGIN
       key := key_after_redirects;
       FOREACH candidate IN ARRAY fingerprint || older LOOP
         claim := @extschema@.idempotency_claim(
-          principal, key, action, candidate, ttl, NULL::timestamptz, true, key, attempt);
+          principal, key, action, candidate, ttl, at, true, key, attempt);
         EXIT WHEN claim.outcome <> 'reuse';
       END LOOP;
     END IF;
@@ -3884,8 +3892,7 @@ BEGIN
         coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
       IF checked.verdict = 'free' THEN
         claim := @extschema@.idempotency_claim(
-          principal, coalesce(step_key, key), action, fingerprint, ttl,
-          NULL::timestamptz, true, key, attempt);
+          principal, coalesce(step_key, key), action, fingerprint, ttl, at, true, key, attempt);
       ELSIF checked.verdict <> 'running' THEN
         RETURN @extschema@.idempotency_after_attempt(
           checked.verdict, checked.first_status, request ->> 'correlation_id');
@@ -3941,9 +3948,9 @@ END
 $$;
 
 -- Returns the optional members of the claim, which the library passes on to idempotency_close. The
--- claim of a step includes the action, fingerprint and ttl, because idempotency_close also stores a
--- row for the enclosing HTTP request. The claim of an attempt includes the fingerprint and ttl,
--- because idempotency_close inserts the key again if a crash has lost it.
+-- claim of a step includes the action, fingerprint, ttl and "at", because idempotency_close also
+-- stores a row for the enclosing HTTP request. The claim of an attempt includes the fingerprint and
+-- ttl, because idempotency_close inserts the key again if a crash has lost it.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_passed_on(
   request jsonb, step_key uuid, is_form boolean, has_steps boolean, replaced_draft text,
   attempt uuid)
@@ -3966,6 +3973,7 @@ BEGIN
       'action', request -> 'action',
       'fingerprint', request -> 'fingerprint',
       'ttl', request -> 'ttl',
+      'at', request -> 'at',
       'correlation_id', request -> 'correlation_id');
   ELSIF attempt IS NOT NULL THEN
     members := members || jsonb_build_object(
@@ -7146,7 +7154,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_begin(
   uuid, uuid, text, bytea, interval, timestamptz) IS
 'Claims a key for this transaction. `outcome` is `started` (run the operation, then call '
 '`idempotency_complete`), `replay` (send the stored response), `reuse` (the key belongs to '
-'another request) or `in_progress`. Example: see README.md.';
+'another request) or `in_progress`. `at` replaces PostgreSQL''s clock: it becomes `created_at`, '
+'and decides whether a stored key has expired. Start a test''s clock at the present, not in the '
+'past. The cleanup keeps PostgreSQL''s clock, so a key that is already expired by that clock when '
+'its response is stored gets its whole `ttl` again. Example: see README.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_complete(uuid, uuid, integer, jsonb, uuid) IS
 'Stores the final response of a key that this transaction started: a success, or a final error '
@@ -7156,8 +7167,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_complete(uuid, uuid, integer, jsonb,
 COMMENT ON FUNCTION @extschema@.idempotency_save_final(
   uuid, uuid, text, bytea, integer, jsonb, uuid, interval, timestamptz) IS
 'Stores a final error after you rolled back the whole transaction. Send the response that the '
-'function returns, because another request with the key may have been faster. '
-'Example: see README.md.';
+'function returns, because another request with the key may have been faster. `at` is the time, '
+'as in `idempotency_begin`. Example: see README.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_key(text[]) IS
 'Makes a key from other values. The same values always give the same key. '
@@ -7192,8 +7203,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_begin_request(
   uuid, text, text, bytea, text, text, interval, timestamptz) IS
 'Begins an HTTP request. `key` is the `Idempotency-Key` header. If `status` is null, run the '
 'operation, then call `idempotency_end_request`. Otherwise send the returned response. If an '
-'error''s detail is a JSON object, roll back and send the response in it. '
-'Example: see client/examples/story.sql.';
+'error''s detail is a JSON object, roll back and send the response in it. `at` is the time, as '
+'in `idempotency_begin`. Example: see client/examples/story.sql.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_request(
   uuid, text, integer, text, boolean, uuid, text) IS
@@ -7211,7 +7222,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_find_request(
   uuid, text, bytea, text, text, timestamptz) IS
 'Looks a key up like `idempotency_begin_request`, but neither claims nor waits, so it works on a '
 'standby. A null `status` means that no response is committed: the request is unknown or still '
-'running. Without `request_sha256`, any request with the key matches. '
+'running. Without `request_sha256`, any request with the key matches. `at` replaces '
+'PostgreSQL''s clock in deciding whether the key has expired. '
 'Example: SELECT status, body FROM idempotency_find_request(idempotency_key(''partner''), '
 '''01890a5d-ac96-7b7c-8f89-37c3d0a6c001'');';
 

@@ -40,7 +40,7 @@ void require_new_functions(std::string_view member);
 [[nodiscard]] Members claim_argument(const pg::Arguments& arguments, int index, const char* argument);
 
 /// Builds the Request that claim() takes, for an HTTP request or for one of its steps.
-/// @param members a JSON argument with action, fingerprint and optionally ttl
+/// @param members a JSON argument with action, fingerprint and optionally ttl and "at"
 /// @param key the key of the HTTP request, even for a step
 [[nodiscard]] Request request_of(const Members& members, const Uuid& principal_id, const Uuid& key);
 
