@@ -31,7 +31,9 @@ Options with_texts(Options options, std::string_view header, std::string_view ke
 
 }  // namespace
 
-Service::Service(Options options) : state_(std::make_shared<State>(options)) {
+Service::Service(Options options) : Service(options, nullptr) {}
+
+Service::Service(Options options, WallClock clock) : state_(std::make_shared<State>(options, std::move(clock))) {
     if (!is_header_name(header())) {
         throw ProgramError(R"(the option header has to be the name of a header, such as "X-Request-Key")");
     }
@@ -62,8 +64,11 @@ void Service::warn_of_default_mode(const Operation& operation) const {
         " Operation::atomic to true for each operation whose code you have read.");
 }
 
-Service::State::State(const Options& given)
-    : header(given.header), key_format(given.key_format), options(with_texts(given, header, key_format)) {}
+Service::State::State(const Options& given, WallClock given_clock)
+    : header(given.header),
+      key_format(given.key_format),
+      options(with_texts(given, header, key_format)),
+      clock(std::move(given_clock)) {}
 
 bool Service::State::is_atomic(const Operation& operation) const noexcept {
     return operation.atomic.value_or(options.atomic || operation.in_steps);

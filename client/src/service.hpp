@@ -17,7 +17,7 @@
 namespace idempotency::protocol {
 
 struct Service::State {
-    explicit State(const Options& given);
+    State(const Options& given, WallClock given_clock);
 
     [[nodiscard]] bool is_atomic(const Operation& operation) const noexcept;
 
@@ -36,6 +36,7 @@ struct Service::State {
     const std::string header;
     const std::string key_format;
     const Options options;  ///< its string_view members point to `header` and `key_format` above
+    const WallClock clock;  ///< empty if keys go by PostgreSQL's clock
     Turns turns;
     std::atomic_flag has_warned_of_default_mode;
     /// True once idempotency_open has refused "mark_first", as versions before 1.7 do. We then mark separately.

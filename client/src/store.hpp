@@ -42,6 +42,8 @@ struct Result {
 [[nodiscard]] Installation installation_in(const protocol::Values& row, bool is_binary);
 [[nodiscard]] protocol::Query read_settings(const Installation& installation);
 void add_settings(Installation& installation, const protocol::Values& row);
+/// Asks whether idempotency_open knows the member "at". The query returns a row only if it does.
+[[nodiscard]] protocol::Query find_clock_support(const Installation& installation);
 
 /// The argument of idempotency_open for a keyed request, as JSON.
 [[nodiscard]] std::string facts_of(const Operation& operation, const Fingerprints& fingerprints, const Actor& actor,
@@ -49,6 +51,8 @@ void add_settings(Installation& installation, const protocol::Values& row);
                                    const protocol::Options& options);
 /// Adds the name of a step to the result of facts_of().
 [[nodiscard]] std::string with_step(std::string facts, std::string_view name);
+/// Adds the time of the application's clock to the result of facts_of().
+[[nodiscard]] std::string with_time(std::string facts, std::chrono::system_clock::time_point time);
 /// Adds the id of an attempt with own commits to the result of facts_of().
 [[nodiscard]] std::string with_attempt(std::string facts, const Uuid& attempt);
 /// Asks idempotency_open to mark the key too. `facts` is a result of with_attempt().
@@ -108,7 +112,7 @@ struct Ending {
 
 /// These two queries claim the key, run Operation::statement and store its response in one round trip. They raise an
 /// error unless the key is new and the response is an ordinary success, so a COMMIT can safely be sent with them.
-[[nodiscard]] protocol::Command open_for_statement(const Installation& installation, const std::string& facts);
+[[nodiscard]] protocol::Command open_for_statement(const Installation& installation, std::string facts);
 [[nodiscard]] protocol::Query close_with_statement(const Installation& installation, const Operation& operation,
                                                    const http::Request& request, const Uuid& principal_id);
 /// The SQLSTATE that open_for_statement() raises if the key is not new.

@@ -191,7 +191,9 @@ std::string Context::step(std::string_view name, const Step& run) const {
     throw ProgramError("context.step() needs an operation in steps: set Operation::in_steps.");
 }
 
-Stage::Stage(ConnectionSource& source, StageOptions options)
+Stage::Stage(ConnectionSource& source, StageOptions options) : Stage(source, std::move(options), nullptr) {}
+
+Stage::Stage(ConnectionSource& source, StageOptions options, WallClock clock)
     : source_(source),
       options_(std::move(options)),
       service_({.tx_retry_max = options_.tx_retry_max,
@@ -202,7 +204,8 @@ Stage::Stage(ConnectionSource& source, StageOptions options)
                 .is_binary = true,
                 .header = options_.header,
                 .commits_with_query = true,
-                .key_format = options_.key_format}) {}
+                .key_format = options_.key_format},
+               std::move(clock)) {}
 
 http::Response Stage::handle(const Operation& operation, const Authenticate& authenticate, const http::Request& request,
                              const Handler& handler) const {
