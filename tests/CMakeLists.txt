@@ -71,7 +71,7 @@ add_dependencies(crash_tests orders_server)
 
 # make check-pool_exit
 add_executable(short_job faults/short_job.cpp)
-target_link_libraries(short_job PRIVATE idempotency Threads::Threads)
+target_link_libraries(short_job PRIVATE idempotency OpenSSL::Crypto Threads::Threads)
 add_executable(unfinished_job faults/unfinished_job.cpp)
 target_link_libraries(unfinished_job PRIVATE idempotency Threads::Threads)
 add_dependencies(short_job unfinished_job)
