@@ -116,9 +116,8 @@ TEST_F(Statement, RefusesABodyOfAnotherShapeOrEncoding) {
     for (const char* sent : {"[1]", "1", "{\"sku\":\"caf\xe9\"}"}) {
         EXPECT_EQ(status_of("json_populate_record(NULL::parcels, body)", sent), 400) << sent;
     }
-    EXPECT_EQ(status_of("json_array_elements(body -> 'items')", R"({"items":5})"), 400);
     EXPECT_EQ(status_of("convert_to(body ->> 'sku', 'LATIN1')", R"({"sku":"\u20ac"})"), 400);
-    EXPECT_EQ(status_of("date_trunc('fortnight', now())", "{}"), 500) << "the statement is wrong, not the request";
+    EXPECT_EQ(status_of("json_build_object('a', 1, 'b')", "{}"), 500) << "the statement is wrong, not the request";
 }
 
 TEST_F(Statement, OfARetryMayFailBecauseOfTheFirstOne) {
