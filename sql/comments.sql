@@ -135,5 +135,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
 COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
 'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
 'secret. It reads ten responses per action among the latest `sample` keys with a body or a token, '
-'and at most 1,000. The last row has no action, and says how many it has read. Its caller needs no '
+'and at most 1,000. Above 64 MB, it searches only random pages of the table and the keys that '
+'expire last. The last row has no action, and says how many it has read. Its caller needs no '
 'privilege on the table. Example: SELECT action, reason FROM idempotency_stored_secrets();';

@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.11';
-SET LOCAL idempotency_migrate.portable_hash = '5e3de7f1db115ca95e1a22256a214e83a168caac84f8a9f0e27c8f206169b372';
+SET LOCAL idempotency_migrate.portable_hash = '5f9a255a5fdc9852297273d0764f1b0b82e74b845d7934f43cae628f9a676974';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1541,6 +1541,7 @@ DECLARE
   responses_in_all constant integer := 1000;
   characters_per_response constant integer := 65536;
   stored_bytes_per_response constant integer := 262144;
+  table_bytes_to_read constant integer := 64 * 1024 * 1024;
   labels constant text := '^(?:[(](?:settled|header|draft)[)] )+';
   -- The path in an action can itself contain a token, so we hide each segment that could be an id,
   -- except for a version such as "v1".
@@ -1612,6 +1613,9 @@ DECLARE
       WHEN pg_column_size(response_body) > 100 THEN true -- without fetching a large body
       ELSE response_body <> '{"one_time_secret": true}'
     END$sql$;
+  table_bytes numeric;
+  source text := keys;
+  caveat text := 'only these responses were read, and a secret can look like any other value';
   has_body text;
   can_hold_secret text;
   any_response boolean;
@@ -1634,6 +1638,25 @@ BEGIN
       HINT = 'Leave it out to use 20,000.';
   END IF;
 
+  -- Of a large table we search the keys that expire last, which are usually the latest. Random
+  -- pages add the routes with a shorter ttl. Both queries below have to see the same pages.
+  SELECT sum(pg_relation_size(oid)) INTO table_bytes
+  FROM pg_class
+  WHERE oid = keys OR oid IN (SELECT relid FROM pg_partition_tree(keys));
+  IF table_bytes > table_bytes_to_read THEN
+    source := format($query$(
+      WITH last AS (SELECT %2$s FROM %1$s ORDER BY expires_at DESC LIMIT $1)
+      TABLE last
+      UNION ALL
+      SELECT %2$s FROM %1$s TABLESAMPLE SYSTEM (%3$s) REPEATABLE (%4$s)
+      WHERE expires_at < (SELECT min(expires_at) FROM last)) AS sampled$query$,
+      keys,
+      'principal_id, key, action, state, response_status, response_body, created_at, expires_at',
+      100.0 * table_bytes_to_read / table_bytes, random());
+    caveat := caveat
+      || '; the table is large, so only random pages and the keys that expire last were searched';
+  END IF;
+
   -- The index on expires_at cannot find the latest keys, because each route can have its own ttl.
   -- So we read the table, and sort only the times, which fit into memory.
   -- Keys without a body or a token, such as messages, would crowd out the responses. If withheld
@@ -1646,7 +1669,7 @@ BEGIN
       SELECT min(created_at), bool_or(has_response)
       FROM (
         SELECT created_at, %s AS has_response FROM %s WHERE %s ORDER BY created_at DESC LIMIT $1
-      ) AS recent$query$, has_response, keys, can_hold_secret)
+      ) AS recent$query$, has_response, source, can_hold_secret)
     INTO sampled_since, any_response
     USING sample;
     EXIT WHEN any_response IS NOT FALSE;
@@ -1676,7 +1699,7 @@ BEGIN
     FROM numbered
     WHERE row_number <= $3
     ORDER BY row_number
-    LIMIT $4$query$, has_response, keys, can_hold_secret)
+    LIMIT $4$query$, has_response, source, can_hold_secret)
     USING sample, a_hidden_segment, responses_per_action, responses_in_all, sampled_since, a_token,
       labels
   LOOP
@@ -1700,8 +1723,7 @@ BEGIN
   FROM unnest(actions, reasons) AS hit (action, reason)
   GROUP BY 1, 2
   ORDER BY hit.action COLLATE "C", hit.reason COLLATE "C";
-  RETURN QUERY
-  SELECT NULL, 'only these responses were read, and a secret can look like any other value', read;
+  RETURN QUERY SELECT NULL, caveat, read;
 END
 $$;
 
@@ -7279,7 +7301,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
 COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
 'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
 'secret. It reads ten responses per action among the latest `sample` keys with a body or a token, '
-'and at most 1,000. The last row has no action, and says how many it has read. Its caller needs no '
+'and at most 1,000. Above 64 MB, it searches only random pages of the table and the keys that '
+'expire last. The last row has no action, and says how many it has read. Its caller needs no '
 'privilege on the table. Example: SELECT action, reason FROM idempotency_stored_secrets();';
 $portable$;
 -- Lists the objects of the SQL-only installations 1.0 and 1.2. Later versions list their own

@@ -16,14 +16,15 @@ SELECT CASE cases WHEN 0 THEN 'ok' ELSE 'warning' END,
     'SELECT * FROM %I.idempotency_unknown_outcomes();', nspname) END
 FROM installed, {schema}.idempotency_open_cases())";
 
-// The row without an action says how many responses were read. A suspicious name alone is only a note, because
-// routes such as a password change return no secret.
+// The row without an action says how many responses were read, and after a semicolon, if the table was too large to
+// search. A suspicious name alone is only a note, because routes such as a password change return no secret.
 constexpr std::string_view secrets_sql = R"(
 WITH {installed}, found AS (
   SELECT action, string_agg(reason, ', ') AS reasons, max(responses) AS responses,
     bool_and(reason = 'the name of the action') AS is_note
   FROM {schema}.idempotency_stored_secrets(20000) GROUP BY action)
-SELECT 'ok', format('no sign of a secret in a sample of %s responses, but the check can miss secrets%s', responses,
+SELECT 'ok', format('no sign of a secret in a sample of %s responses, but the check can miss secrets%s%s', responses,
+  substring(reasons FROM '; .*'),
   (SELECT '; note: only the name suggests a secret in ' || string_agg(action, ', ' ORDER BY action)
    FROM found WHERE is_note)), ''
 FROM found WHERE action IS NULL
