@@ -3,6 +3,7 @@
 #pragma once
 
 #include <exception>
+#include <string>
 
 #include "pg/boundary.hpp"
 
@@ -27,9 +28,23 @@ public:
             [&] { (void)set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false); });
     }
 
+    /// Sets a search path that is the same for every caller, and finds only what is built in.
+    /// @throws ServerError
+    void fix_search_path() const { set("search_path", "pg_catalog, pg_temp"); }
+
 private:
     int exceptions_;
     int level_;
 };
+
+/// Whether this session has called us with more than one search path, as with a schema for each tenant. PostgreSQL
+/// plans a statement again whenever the path differs from that of its last run, so such a session gains from
+/// LocalSettings::fix_search_path(). Any other session would only pay for it.
+inline bool search_path_varies() {
+    static const std::string first = namespace_search_path;
+    static bool varies = false;
+    varies = varies || first != namespace_search_path;
+    return varies;
+}
 
 }  // namespace pg

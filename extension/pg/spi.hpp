@@ -61,6 +61,9 @@ public:
     /// As pg::execute.
     std::uint64_t execute(const char* schema, Parameters parameters, Sees sees);
 
+    /// Frees the plan, for a statement that ends before the session does. The statement must not be running.
+    void free_plan() noexcept;
+
 private:
     const char* sql_;
     SPIPlanPtr plan_ = nullptr;
