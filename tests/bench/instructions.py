@@ -11,7 +11,7 @@ import sys
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import psycopg
@@ -24,6 +24,16 @@ Statement = tuple[str, list[Any]]  # with its parameters
 INSERT = "INSERT INTO effects (note) VALUES ('bench')"
 HEADERS = {"content-type": "application/json; charset=utf-8"}
 HEADER_ARRAYS = {"Content-Type": ["application/json"]}  # as C++ and Go send them
+RAILS_HEADERS = {
+    "Content-Type": "application/json; charset=utf-8",
+    "Referrer-Policy": "strict-origin-when-cross-origin",
+    "Vary": "Accept",
+    "X-Content-Type-Options": "nosniff",
+    "X-Download-Options": "noopen",
+    "X-Frame-Options": "SAMEORIGIN",
+    "X-Permitted-Cross-Domain-Policies": "none",
+    "X-XSS-Protection": "1; mode=block",
+}
 ROW_OF = "SELECT (r).* FROM (SELECT {} AS r OFFSET 0) AS called"
 FIND_SCHEMA = """SELECT pronamespace::regnamespace::text FROM pg_catalog.pg_proc
     WHERE proname = 'idempotency_open'
@@ -143,6 +153,21 @@ def by_stage(connection: Connection, request: Request) -> None:
     round_trip(connection, closing(request, opened, headers=HEADER_ARRAYS), "COMMIT")
 
 
+def like_rails(connection: Connection, request: Request) -> None:
+    """Its default headers are stored, and so the body is stored as it was sent."""
+    body = b'{"id":"%s","lines":%s}' % (str(request.key).encode(), request.response)
+    _, opened, _ = round_trip(connection, "BEGIN", opening(request), "SAVEPOINT operation")
+    round_trip(connection, INSERT)
+    ending = closing(replace(request, response=body), opened, headers=RAILS_HEADERS)
+    round_trip(connection, ending, "COMMIT")
+
+
+def with_tenants(connection: Connection, request: Request) -> None:
+    """Each request has another search path than the one before."""
+    send_as_text(connection, f"SET search_path = tenant_{request.principal.int % 2}, public")
+    by_stage(connection, request)
+
+
 def with_own_commits(connection: Connection, request: Request) -> None:
     """A handler that keeps its own commits, as in Node, Python and Rails."""
     attempt = str(uuid.uuid4())
@@ -229,6 +254,11 @@ WAYS = [
         "-c idempotency.jsonb_limit=8kB",
     ),
     Way("`Stage`", by_stage),
+    Way("`Stage`, response of 2 KB", by_stage, response_bytes=2_000),
+    Way("plain SQL, response of 2 KB", by_hand, response_bytes=2_000),
+    Way("like Rails, response of 2 KB", like_rails, response_bytes=2_000),
+    Way("like Rails, response of 20 KB", like_rails, response_bytes=20_000),
+    Way("a schema for each tenant", with_tenants),
     Way("own commits", with_own_commits),
     Way("marking first", by_marking_first),
     Way("older functions", by_older_functions),
@@ -263,7 +293,9 @@ def count(way: Way, database: str, prefix: str, requests: int) -> int:
     small = (REQUEST_BODY, orders(1).encode())
     body = orders(way.request_bytes).encode() if way.request_bytes > 1 else REQUEST_BODY
     full_size = (body, orders(way.response_bytes).encode())
-    with psycopg.connect(dbname=database, options=way.options, autocommit=True) as connection:
+    with psycopg.connect(
+        dbname=database, user="counted", options=way.options, autocommit=True
+    ) as connection:
         for number in range(-WARM_UP, requests):
             if number == 0:
                 connection.execute("SELECT pg_postmaster_start_time()")

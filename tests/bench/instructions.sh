@@ -15,8 +15,13 @@ for database in extension portable; do
     "INSERT INTO principals VALUES (idempotency_key('messages'))" \
     "INSERT INTO principals SELECT lpad(to_hex(n), 32, '0')::uuid FROM generate_series(1, 100) AS n" \
     "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, response_status, expires_at)
-      SELECT id, gen_random_uuid(), 'orders.create', sha256('x'), 'completed', 204, now() + '1 day' FROM principals, generate_series(1, 100)" ANALYZE
+      SELECT id, gen_random_uuid(), 'orders.create', sha256('x'), 'completed', 204, now() + '1 day' FROM principals, generate_series(1, 100)" \
+    "INSERT INTO principals SELECT gen_random_uuid() FROM generate_series(1, 5000)" ANALYZE \
+    'CREATE SCHEMA tenant_0' 'CREATE SCHEMA tenant_1' 'GRANT USAGE ON SCHEMA tenant_0, tenant_1 TO PUBLIC' \
+    'GRANT ALL ON effects, inbox TO idempotency_app'
 done
+# A superuser would skip the privilege check of each function in each expression.
+sql postgres 'CREATE ROLE counted LOGIN IN ROLE idempotency_app'
 bin=$(cat "$cluster/bindir")
 stop_server() { tests/support/cluster.sh as "$cluster" "$bin/pg_ctl" --pgdata="$cluster/data" --mode=fast --wait stop >/dev/null; }
 stop_server
