@@ -2,6 +2,8 @@
 // Called by request.cpp, close.cpp and own_commits.cpp.
 #include "http/end_request.hpp"
 
+#include <algorithm>
+
 #include "complete.hpp"
 #include "core/final_status.hpp"
 #include "http/effect.hpp"
@@ -35,6 +37,41 @@ bool is_above_jsonb_limit(std::string_view body) {
     return static_cast<std::int64_t>(body.size()) > settings::jsonb_limit();
 }
 
+/// Whether a replay could not derive some header of the handler, such as Vary from Rails or Allow from Django REST
+/// framework. The response is then stored as it was sent, whatever its body is.
+bool has_own_headers(const Headers& headers) {
+    return std::ranges::any_of(headers, [](const auto& header) {
+        const auto& [name, value] = header;
+        return name == "ETag" ? !value.starts_with('"')
+                              : name != "Content-Type" && name != "Location" && name != "Cache-Control";
+    });
+}
+
+/// Whether we need only the id and the version of a body, so that a jsonb of all of it would be thrown away. An outline
+/// does not show whether the body is valid JSON, which matters for a Content-Type or a Location that we derive.
+bool needs_only_outline(const HandlerResponse& given) {
+    if (!is_success(given.status) || type_of(given).empty()) {
+        return false;
+    }
+    const bool derives_location =
+        given.status == 201 && !given.location.empty() && !given.headers->contains("Location");
+    return !derives_location && has_own_headers(*given.headers);
+}
+
+/// The top-level members of a body as jsonb, or nothing if they are unusual and the whole body has to be read.
+std::optional<Datum> usual_outline_of(std::string_view body) {
+    const std::string outline = outline_of(body);
+    const std::optional<ReadJson> read = read_usual_json(outline);
+    if (!read) {
+        return std::nullopt;
+    }
+    // An id with an escape counts only if jsonb accepts the whole body, because members_or_nothing() decodes none.
+    const std::string id(string_member(read->value, "id"));
+    const bool may_have_escape =
+        !id.empty() && outline.find("\\u") != std::string::npos && outline.find(R"("id":")" + id) == std::string::npos;
+    return may_have_escape ? std::nullopt : std::optional(read->value);
+}
+
 struct Parsed {
     Response response;
     std::optional<Datum> text = {};  ///< the body as jsonb prints it, if read_usual_json() has already made that text
@@ -42,8 +79,8 @@ struct Parsed {
 };
 
 /// Builds the Response to store: the status, the resource id, and the body as jsonb if it is JSON. If the body is too
-/// long for jsonb, we convert only its top-level members, to read "id" and the like. is_kept_as_sent then tells the
-/// caller to store the handler's original text.
+/// long for jsonb or will not be stored as jsonb, we convert only its top-level members, to read "id" and the like.
+/// is_kept_as_sent then tells the caller to store the handler's original text.
 /// @param needs_json whether a body that is not JSON raises an error
 Parsed parse(const HandlerResponse& given, bool needs_json) {
     Parsed parsed{{static_cast<std::int16_t>(given.status), {}, given.resource_id}};
@@ -53,7 +90,10 @@ Parsed parse(const HandlerResponse& given, bool needs_json) {
     Response& response = parsed.response;
     const std::string_view body = body_of(given);
     const bool is_above_limit = given.headers && is_above_jsonb_limit(body);
-    if (const std::optional<ReadJson> usual = is_above_limit ? std::nullopt : read_usual_json(body)) {
+    if (const std::optional<Datum> outline = needs_only_outline(given) ? usual_outline_of(body) : std::nullopt) {
+        response.body = outline;
+        parsed.is_kept_as_sent = true;
+    } else if (const std::optional<ReadJson> usual = is_above_limit ? std::nullopt : read_usual_json(body)) {
         response.body = usual->value;
         parsed.text = usual->text;
     } else if (is_above_limit || (given.headers && is_too_large_for_jsonb(body))) {
