@@ -287,13 +287,17 @@ CREATE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
 RETURNS text
 LANGUAGE sql VOLATILE CALLED ON NULL INPUT PARALLEL UNSAFE
-RETURN @extschema@.idempotency_apply_end(keys, claim, response, @extschema@.idempotency_decide_end(
-  CASE
-    WHEN has_mark THEN 'marked'
-    WHEN NOT has_mark THEN 'unmarked'
-    ELSE @extschema@.idempotency_find_key(keys, claim)
-  END,
-  claim, response, kind, can_be_stored));
+RETURN CASE
+  -- The usual end: a success after a write is stored, whatever else the library reports.
+  WHEN has_mark AND can_be_stored AND kind IN ('success', 'page') THEN 'store'
+  ELSE @extschema@.idempotency_apply_end(keys, claim, response, @extschema@.idempotency_decide_end(
+    CASE
+      WHEN has_mark THEN 'marked'
+      WHEN NOT has_mark THEN 'unmarked'
+      ELSE @extschema@.idempotency_find_key(keys, claim)
+    END,
+    claim, response, kind, can_be_stored))
+END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
 'Internal: decides what becomes of the key of an attempt with own commits.';

@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.11';
-SET LOCAL idempotency_migrate.portable_hash = '5f9a255a5fdc9852297273d0764f1b0b82e74b845d7934f43cae628f9a676974';
+SET LOCAL idempotency_migrate.portable_hash = 'fd0ab67a96203ed20cf2b2c3da3f497b9267744a79c036a2a8eb98dc64ab8107';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -2588,6 +2588,28 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_members_above_limit IS
 'Internal: the members that decide about a response above jsonb_limit, and about its headers.';
 
+-- Returns the members id and version of a body that is stored as it was sent, if its first bytes
+-- tell us those. Otherwise the result is NULL, and the body has to be parsed. The planner inlines
+-- this function.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_at_start(body text, given jsonb)
+RETURNS jsonb
+LANGUAGE sql IMMUTABLE
+RETURN CASE
+  -- A replay cannot derive a weak ETag or a header such as Vary, so such a response is stored as it
+  -- was sent. Its version matters only if it has no ETag.
+  WHEN given ->> 'ETag' LIKE 'W/%'
+    OR given - '{Content-Type,ETag,Location,Cache-Control}'::text[] <> '{}'
+      AND strpos(body, '"version"') = 0
+  THEN CASE
+    WHEN body LIKE '{"id":"____________________________________"%' -- as long as a UUID
+    THEN jsonb_object(ARRAY['id', substr(body, 8, 36)])
+    WHEN left(body, 7) ~ '^([[]|[{]"id":[0-9])' THEN '{}'
+  END
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_members_at_start IS
+'Internal: the members that decide about a response with its own headers, without parsing it.';
+
 -- Stores a final response under its key, and returns the headers to send. The arguments are:
 --
 --   id                  the key, or NULL for a request without a key
@@ -2624,7 +2646,19 @@ BEGIN
     is_above_limit := given IS NOT NULL AND octet_length(body)
       > pg_size_bytes(nullif(@extschema@.idempotency_setting('jsonb_limit'::text), 'off'));
   END IF;
-  IF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
+  -- A short body is parsed faster than these conditions are prepared. We also parse a body from
+  -- which we may derive a Location, because invalid JSON gets none.
+  IF size > 200 AND given - 'Content-Type' <> '{}' THEN
+    IF given ->> 'Content-Type' LIKE '%json%'
+      AND status < 300
+      AND (location IS NULL OR status <> 201 OR given ? 'Location')
+    THEN
+      members := @extschema@.idempotency_members_at_start(body, given);
+    END IF;
+  END IF;
+  IF members IS NOT NULL THEN
+    document := members;
+  ELSIF coalesce(nullif(given ->> 'Content-Type', '') LIKE '%json%', true) THEN
     BEGIN
       IF is_above_limit AND size <= 2 * 1024 * 1024 THEN
         members := @extschema@.idempotency_members_above_limit(body);
@@ -2724,6 +2758,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_members_of,
   @extschema@.idempotency_members_if_large,
   @extschema@.idempotency_members_above_limit,
+  @extschema@.idempotency_members_at_start,
   @extschema@.idempotency_end
 TO PUBLIC;
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here uses LANGUAGE sql,
@@ -6669,13 +6704,17 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
   keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
 RETURNS text
 LANGUAGE sql VOLATILE CALLED ON NULL INPUT PARALLEL UNSAFE
-RETURN @extschema@.idempotency_apply_end(keys, claim, response, @extschema@.idempotency_decide_end(
-  CASE
-    WHEN has_mark THEN 'marked'
-    WHEN NOT has_mark THEN 'unmarked'
-    ELSE @extschema@.idempotency_find_key(keys, claim)
-  END,
-  claim, response, kind, can_be_stored));
+RETURN CASE
+  -- The usual end: a success after a write is stored, whatever else the library reports.
+  WHEN has_mark AND can_be_stored AND kind IN ('success', 'page') THEN 'store'
+  ELSE @extschema@.idempotency_apply_end(keys, claim, response, @extschema@.idempotency_decide_end(
+    CASE
+      WHEN has_mark THEN 'marked'
+      WHEN NOT has_mark THEN 'unmarked'
+      ELSE @extschema@.idempotency_find_key(keys, claim)
+    END,
+    claim, response, kind, can_be_stored))
+END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
