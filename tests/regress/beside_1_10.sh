@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Compares the responses and rows of both installations with those of version 1.10, which comes from
+# git and is compiled. Usage: beside_1_10.sh [RESPONSES [SEED]]
+. "$(dirname "$0")/../support/lib.sh"
+
+old=$work/1.10
+mkdir -p "$old/tests/support"
+git archive "$(sed -n 's/^1\.10 //p' tests/released/commits)" extension client sql migrations |
+  tar -x -C "$old"
+cp tests/support/cluster.sh "$old/tests/support"
+make -s -j "$(nproc)" -C "$old/extension" INSTRUMENT=-O0 PG_CONFIG="$pg_config"
+old_server=$("$old/tests/support/cluster.sh" start "$work/o")
+start_server
+
+for installation in extension portable; do
+  before="$old_server dbname=$installation" after="$conninfo dbname=$installation"
+  sql "$old_server" "CREATE DATABASE $installation"
+  sql "$conninfo" "CREATE DATABASE $installation"
+  "$old/migrations/migrate" "${installation/extension/up}" "$before" >/dev/null
+  migrations/migrate "${installation/extension/up}" "$after" >/dev/null
+  test_that "${installation}_stores_and_sends_responses_as_1_10_does" \
+    /usr/bin/python3 tests/regress/random_responses.py "$before" "$after" "$@"
+done
