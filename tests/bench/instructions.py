@@ -1,11 +1,12 @@
 """Sends requests to a server that runs under callgrind, and prints what each way costs there.
 
-Called by instructions.sh: instructions.py PREFIX-OF-COUNTS REQUESTS PATTERN-OF-WAYS
+Called by instructions.sh: instructions.py PREFIX-OF-COUNTS REQUESTS PATTERN-OF-WAYS [check|record]
 """
 
 import hashlib
 import json
 import pathlib
+import platform
 import re
 import sys
 import uuid
@@ -20,7 +21,11 @@ from workload import REQUEST_BODY, USERS, new_key, orders
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 Statement = tuple[str, list[Any]]  # with its parameters
+Figures = dict[str, dict[str, float]]  # by way and installation
 
+RECORD = pathlib.Path(__file__).with_name("instructions.json")
+BASELINE = "plain SQL on our table"
+ALLOWED_GROWTH = 0.05
 INSERT = "INSERT INTO effects (note) VALUES ('bench')"
 HEADERS = {"content-type": "application/json; charset=utf-8"}
 HEADER_ARRAYS = {"Content-Type": ["application/json"]}  # as C++ and Go send them
@@ -239,7 +244,7 @@ class Way:
 
 WAYS = [
     Way("no key", without_key),
-    Way("plain SQL on our table", by_hand),
+    Way(BASELINE, by_hand),
     Way("`idempotency_begin`, `idempotency_complete`", by_begin_and_complete),
     Way("`idempotency_save_final`", by_save_final),
     Way("protocol", by_protocol),
@@ -310,21 +315,71 @@ def installations_of(way: Way) -> list[str]:
     return ["extension"] if way.send in (without_key, by_hand) else ["extension", "portable"]
 
 
-def main() -> None:
-    prefix, requests, pattern = sys.argv[1], int(sys.argv[2]), sys.argv[3]
-    ways = [way for way in WAYS if re.search(pattern, way.name)]
+def count_and_print(ways: list[Way], prefix: str, requests: int) -> Figures:
     # All copies come first, since the checkpoint of each would add to the counts of others.
-    copies = [[copy_of(installation) for installation in installations_of(way)] for way in ways]
+    copies = [{name: copy_of(name) for name in installations_of(way)} for way in ways]
     print("| Thousand instructions in the server per request | extension | SQL-only |")
     print("| --- | --- | --- |")
+    counts: Figures = {}
     with ThreadPoolExecutor(max_workers=2) as sessions:
-        counts = [
-            [sessions.submit(count, way, database, prefix, requests) for database in databases]
-            for way, databases in zip(ways, copies)
+        running = [
+            {name: sessions.submit(count, way, own[name], prefix, requests) for name in own}
+            for way, own in zip(ways, copies)
         ]
-        for way, own in zip(ways, counts):
-            extension, portable = own[0].result(), own[-1].result()
+        for way, futures in zip(ways, running):
+            own = counts[way.name] = {name: future.result() for name, future in futures.items()}
+            extension, portable = own["extension"], own.get("portable", own["extension"])
             print(f"| {way.name} | {extension / 1000:,.0f} | {portable / 1000:,.0f} |", flush=True)
+    return counts
+
+
+def ratios_of(counts: Figures) -> Figures:
+    """Multiples of SQL by hand, which depend less on the build of the server than counts do."""
+    baseline = counts[BASELINE]["extension"]
+    return {
+        way: {installation: round(value / baseline, 3) for installation, value in own.items()}
+        for way, own in counts.items()
+    }
+
+
+def name_of_server() -> str:
+    """Ratios differ between major versions and between processors, so each has its own record."""
+    with psycopg.connect(dbname="postgres") as connection:
+        return f"PostgreSQL {connection.info.server_version // 10000} on {platform.machine()}"
+
+
+def check(ratios: Figures, recorded: Figures) -> bool:
+    """Prints a line for each ratio, and returns whether all are within their limits."""
+    passed = True
+    for way, own in ratios.items():
+        for installation, ratio in own.items():
+            before = recorded.get(way, {}).get(installation)
+            is_ok = before is not None and ratio <= before * (1 + ALLOWED_GROWTH)
+            change = f"{ratio / before - 1:+.1%}" if before else "not recorded"
+            print(f"{'ok' if is_ok else 'not ok'} {way} ({installation}): {ratio}, {change}")
+            passed = passed and is_ok
+    return passed
+
+
+def main() -> None:
+    prefix, requests, pattern = sys.argv[1], int(sys.argv[2]), sys.argv[3]
+    task = sys.argv[4] if len(sys.argv) > 4 else None
+    ways = [way for way in WAYS if re.search(pattern, way.name) or (task and way.name == BASELINE)]
+    if not task:
+        count_and_print(ways, prefix, requests)
+        return
+
+    server, records = name_of_server(), json.loads(RECORD.read_text())
+    remedy = "run: tests/bench/instructions.sh record"
+    if task == "check" and server not in records:
+        sys.exit(f"{RECORD.name} has no ratios for {server}. Before you change the code, {remedy}")
+    ratios = ratios_of(count_and_print(ways, prefix, requests))
+    if task == "record":
+        kept = records.get(server, {}) if len(ways) < len(WAYS) else {}
+        records[server] = kept | ratios
+        RECORD.write_text(json.dumps(records, indent=2) + "\n")
+    elif not check(ratios, records[server]):
+        sys.exit(f"If the new cost is intended, {remedy}")
 
 
 if __name__ == "__main__":

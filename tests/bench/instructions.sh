@@ -2,6 +2,8 @@
 # Counts the instructions that the server runs for a request, in each way of instructions.py. Prints a table with thousands per request.
 # Run it by hand: tests/bench/instructions.sh [REQUESTS [PATTERN-OF-WAYS]]. PROFILES=FOLDER keeps the files of callgrind.
 # With REQUESTS services [PATTERN-OF-LIBRARIES], it runs without_key.py, after the build of make bench.
+# With check [PATTERN-OF-WAYS], it fails if a ratio to SQL by hand is over 5 percent above that in
+# instructions.json. With record [PATTERN-OF-WAYS], it writes the ratios there.
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh valgrind python3-psycopg >&2
@@ -37,6 +39,8 @@ until pg_isready --quiet; do
 done
 if [ "${2:-}" = services ]; then
   /usr/bin/python3 tests/bench/without_key.py "$cluster" "$1" "${3:-.}"
+elif [[ ${1:-} == check || ${1:-} == record ]]; then
+  /usr/bin/python3 tests/bench/instructions.py "$cluster/counts" 40 "${2:-.}" "$1" || failed=1
 else
   /usr/bin/python3 tests/bench/instructions.py "$cluster/counts" "${1:-100}" "${2:-.}"
 fi
