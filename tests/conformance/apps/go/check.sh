@@ -2,7 +2,7 @@
 # Runs the linters and the tests of client/go, and the lines of its README. Prints a line per test.
 # Called by tests/run.sh.
 #
-#   check.sh [released]   with the word, it compares with the file of 1.6, after tests/released/unpack.sh
+#   check.sh [released]   with the word, it compares with released versions, after tests/released/unpack.sh
 #   check.sh -run NAME    runs only these tests of the folder behaviour
 . "$(dirname "$0")/../../../support/lib.sh"
 . tests/conformance/apps/go/toolchain.sh
@@ -106,8 +106,22 @@ test_package() {
   test_that 'the tests with frameworks and a database' test_behaviour
 }
 
+# The lists come from one thread, so the race detector would only make them slow.
+list_fingerprints() { # FOLDER-OF-PACKAGE FILE
+  FINGERPRINTS=$2 go -C "$1" test -vet=off -count=1 -tags released -run ListFingerprints .
+}
+
+fingerprints_are_those_of_the_release() {
+  cp -r tests/released/1.10/client/go "$work/package_1.10" &&
+    cp client/go/released_test.go "$work/package_1.10" &&
+    list_fingerprints "$work/package_1.10" "$work/released.txt" &&
+    list_fingerprints client/go "$work/current.txt" &&
+    diff "$work/released.txt" "$work/current.txt"
+}
+
 test_beside_the_release() {
   local version
+  test_that '1.10: the fingerprints of generated documents' fingerprints_are_those_of_the_release
   new_database old
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname old --file tests/released/1.6/client/node/schema.sql >/dev/null
   cp -r "$module" "$work/go"
