@@ -1,5 +1,4 @@
 // What the local PostgreSQL server can find out about rows that Citus keeps on its workers.
-// Used by key_table.cpp, mark.cpp, async_claim.cpp, effect.cpp and write_after_rollback.cpp.
 //
 // Citus needs special care because a write on a worker gives the local transaction no id, and a wait on a worker
 // ignores the lock_timeout of this session.
@@ -12,7 +11,7 @@
 
 namespace idempotency::citus {
 
-/// Starts to listen to PostgreSQL's transaction events. Called by _PG_init.
+/// Starts to listen to PostgreSQL's transaction events.
 void watch_transactions();
 
 /// Whether this database has the extension citus. Call the functions below only if it has.

@@ -4,7 +4,7 @@
 
 namespace idempotency::deferred {
 
-/// Starts to listen to PostgreSQL's transaction events and to changes of constraints. Called by _PG_init.
+/// Starts to listen to PostgreSQL's transaction events and to changes of constraints.
 void watch_transactions();
 
 }  // namespace idempotency::deferred

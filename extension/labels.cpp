@@ -1,5 +1,4 @@
 // Calls the functions of sql/labels.sql. A label is a prefix of the column action, such as "(draft) ".
-// Called by request.cpp, open.cpp and close.cpp.
 #include "labels.hpp"
 
 #include <cstring>

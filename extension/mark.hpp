@@ -1,5 +1,4 @@
 // The option mark_first of idempotency_open, which claims and marks a key in one transaction, before the handler runs.
-// Used by open.cpp.
 #pragma once
 
 #include "key_table.hpp"

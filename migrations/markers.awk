@@ -1,6 +1,6 @@
 # Prints a migration with each of goose's markers in its usual spelling. A line that looks like a
-# marker, but that we cannot follow, becomes "-- +goose ?". Called by files.sh, which sets the
-# variable "wanted" to Down if that section is going to run.
+# marker, but that we cannot follow, becomes "-- +goose ?". The caller sets the variable
+# "wanted" to Down if that section is going to run.
 
 BEGIN {
   split("Up,Down,StatementBegin,StatementEnd,NO TRANSACTION,ENVSUB ON,ENVSUB OFF", names, ",")

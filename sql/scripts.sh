@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Prints the scripts of the extension, from the files of this folder. Called by extension/Makefile
-# and release.sh.
+# Prints the scripts of the extension, from the files of this folder.
 #
 #   scripts.sh install     the script of a new installation
 #   scripts.sh update      update.sql, with the definitions that have changed since the last release

@@ -1,5 +1,4 @@
 // Takes URL-encoded forms and uploads apart (docs/fingerprint.md).
-// Used by the fingerprint of HTTP requests.
 #pragma once
 
 #include <optional>

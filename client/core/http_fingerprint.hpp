@@ -1,6 +1,5 @@
 // The fingerprint of a whole HTTP request: with its query, its form or upload, and ignored fields
 // (docs/fingerprint.md).
-// Used by the client library and idempotency-fingerprint.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,4 @@
 // The fields of a request that do not count in its fingerprint, named by JSON Pointers (docs/fingerprint.md).
-// Used by the fingerprint of HTTP requests.
 #pragma once
 
 #include <string>

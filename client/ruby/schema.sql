@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.11';
-SET LOCAL idempotency_migrate.portable_hash = 'fd0ab67a96203ed20cf2b2c3da3f497b9267744a79c036a2a8eb98dc64ab8107';
+SET LOCAL idempotency_migrate.portable_hash = '0fe4cdc23df32272c312a691a5648b36072af00387753ce64fda7d16fdfc5c87';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -1128,7 +1128,9 @@ BEGIN
 END
 $$;
 
--- These need the privileges of their caller on the tables, or are triggers. The default privileges of a database may lack this grant.
+-- Everybody may execute the following functions, because each is a trigger or has only its caller's
+-- privileges on the tables. We grant that explicitly, because a database's default privileges may
+-- withhold EXECUTE from PUBLIC.
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
   @extschema@.idempotency_is_uuid, @extschema@.idempotency_read_setting, @extschema@.idempotency_time_in, @extschema@.idempotency_require_in_time, @extschema@.idempotency_place,
   @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
@@ -5479,8 +5481,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
 
 -- Clients usually time out after 10 or 30 seconds, so their retry meets an attempt that is older
 -- than the wait limit, and often still alive. For a minute we therefore add the attempt's age to
--- the 409, which allows the library to wait if it can spare a thread. The reply stays "send",
--- because a library of 1.7 would give all of its threads to such retries.
+-- the 409, which allows the library to wait if it can spare a thread. The reply still tells the
+-- library to send the 409, and not to wait, because a library of 1.7 does not limit its waiting
+-- retries, which could then occupy all of its threads.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_age_of_slow_attempt(began timestamptz)
 RETURNS bigint
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL SAFE

@@ -1,5 +1,4 @@
 // The fingerprints of an HTTP request, as this version of the library and as older versions compute them.
-// Called by call.cpp.
 #pragma once
 
 #include <string>

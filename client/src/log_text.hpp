@@ -1,5 +1,4 @@
 // The reason of a failure as text for a log.
-// Called by the exchange.
 #pragma once
 
 #include <exception>

@@ -1,5 +1,4 @@
 // Checks a response before it is committed, because afterwards it is too late to learn that it cannot be sent.
-// Called by the exchange.
 #pragma once
 
 #include "idempotency/http.hpp"

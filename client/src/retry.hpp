@@ -1,5 +1,5 @@
 // Whether a database error leads to a new attempt, a 503 or a 500. The library decides, because PostgreSQL may be down.
-// Used by both Exchange classes. tests/vectors/decisions.json has the same rules for all libraries.
+// tests/vectors/decisions.json has the same rules for all libraries.
 #pragma once
 
 #include <atomic>

@@ -1,5 +1,4 @@
 // The state that the requests of one service share, and the functions through which they report to the observer.
-// Used by the exchange.
 #pragma once
 
 #include <atomic>

@@ -1,5 +1,4 @@
 // Wraps the SQL of Operation::statement, which an operation can have in place of a handler, and interprets its errors.
-// Called by keyed_request.cpp and by the stage.
 #pragma once
 
 #include <string>

@@ -1,5 +1,4 @@
 // Tracks the steps of one run of a handler: which steps are done, and whether a failure has stopped the remaining ones.
-// Used by protocol::Exchange (exchange.cpp).
 #pragma once
 
 #include <cstddef>

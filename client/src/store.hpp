@@ -1,5 +1,4 @@
 // All SQL of the protocol: its statements with their arguments, and what their rows mean.
-// Used by the exchange.
 #pragma once
 
 #include <array>

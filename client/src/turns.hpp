@@ -1,5 +1,4 @@
 // Concurrent requests with the same key wait in a queue in this process, so that the waiting ones hold no connection.
-// Used by the exchange.
 #pragma once
 
 #include <functional>

@@ -1,6 +1,5 @@
 // idempotency-verify: a proxy that sends each write of your tests twice, and says for each route whether
 // its key protects it.
-// Called by people and by CI.
 #include <CLI/CLI.hpp>
 #include <csignal>
 #include <iostream>

@@ -1,6 +1,5 @@
 // Turns synchronous_commit off for a transaction that has written only the claim of an attempt with own commits, so
 // that its COMMIT does not wait for the disk. async_claim.hpp says why that is safe.
-// Called by open.cpp, and by PostgreSQL's transaction callbacks.
 #include "http/async_claim.hpp"
 
 #include <algorithm>

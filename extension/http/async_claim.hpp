@@ -8,10 +8,10 @@
 
 namespace idempotency::async_claim {
 
-/// Starts to listen to PostgreSQL's transaction events. Called by _PG_init.
+/// Starts to listen to PostgreSQL's transaction events.
 void watch_transactions();
 
-/// Records that this transaction has written nothing but the claim of an attempt so far. Called by open.cpp.
+/// Records that this transaction has written nothing but the claim of an attempt so far.
 /// The commit still waits for the disk if idempotency_keys has a user's trigger, which may have written too.
 /// @param partition the table or partition that has the key's row. With InvalidOid, the commit waits for the disk.
 void note(const char* schema, Oid partition);

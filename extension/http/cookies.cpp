@@ -1,5 +1,4 @@
 // Calls the functions of sql/cookies.sql.
-// Called by open.cpp, close.cpp and own_commits.cpp.
 #include "http/cookies.hpp"
 
 #include "http/protocol.hpp"

@@ -1,5 +1,4 @@
 // Stores and replays the cookies that a route lists in its rule replay_cookies. sql/cookies.sql has their format.
-// Used by open.cpp, close.cpp and own_commits.cpp.
 #pragma once
 
 #include <string>

@@ -1,5 +1,4 @@
 // Finds out whether a handler has written or notified since its key was claimed.
-// Called by end_request.cpp and close.cpp.
 #include "http/effect.hpp"
 
 #include <algorithm>

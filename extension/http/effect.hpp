@@ -1,6 +1,5 @@
 // Finds out whether a handler has had an effect since its key was claimed. An effect is a write or a NOTIFY.
 // An HTML page or a redirect is stored only after an effect, and otherwise leaves the key free.
-// Used by end_request.cpp and close.cpp.
 #pragma once
 
 #include "key_table.hpp"

@@ -1,5 +1,4 @@
 // Which responses of a handler are stored, and how: plain JSON, whole responses, pages, redirects and one-time secrets.
-// Called by request.cpp, close.cpp and own_commits.cpp.
 #include "http/end_request.hpp"
 
 #include <algorithm>

@@ -1,5 +1,4 @@
 // The end of an HTTP request: whether the response of its handler is stored, and in which form.
-// Used by request.cpp, close.cpp and own_commits.cpp.
 #pragma once
 
 #include <optional>

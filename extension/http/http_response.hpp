@@ -1,5 +1,4 @@
 // HTTP responses: their headers, our own errors as problem documents (RFC 9457), and how a response is stored.
-// Used by end_request.cpp, refusals.cpp and the SQL functions for HTTP.
 #pragma once
 
 #include <functional>

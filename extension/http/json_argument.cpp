@@ -1,5 +1,4 @@
 // Reads and checks the members of an SQL argument that is a JSON object.
-// Called by open.cpp and close.cpp.
 #include "http/json_argument.hpp"
 
 #include <algorithm>

@@ -1,5 +1,4 @@
 // Reads an SQL argument that is a JSON object, and raises an error for a member with an unknown name or a wrong type.
-// Used by open.cpp and close.cpp.
 #pragma once
 
 #include <array>

@@ -1,5 +1,4 @@
 // Scans a JSON text without parsing it, to find out whether it is too large for jsonb, or to get its outermost level.
-// Used by end_request.cpp and http_response.cpp.
 #pragma once
 
 #include <algorithm>

@@ -2,7 +2,6 @@
 // The strings of the tree point into a copy of the input. JsonbValueToJsonb() then encodes the tree, so this file does
 // not depend on the binary format of jsonb. We cannot use the fingerprint's parser here, because that parser rounds
 // numbers and sorts members in another order.
-// Called by end_request.cpp and protocol.cpp.
 //
 // Any allocation here can raise a PostgreSQL error, which is a longjmp, so no object in this file has a destructor.
 #include "http/json_reader.hpp"

@@ -1,5 +1,4 @@
 // A fast path for common JSON texts. One pass yields both the jsonb value and the text that PostgreSQL prints for it.
-// Used by end_request.cpp and protocol.cpp.
 #pragma once
 
 #include <optional>

@@ -1,5 +1,4 @@
 // Handles the keys of handlers with own commits. sql/own_commits.sql has the rules.
-// Used by open.cpp and close.cpp.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,4 @@
 // Looks a principal up as the foreign key of idempotency_keys would, but without locking its row, and adds principals.
-// Called by request.cpp and open.cpp.
 #include "http/principals.hpp"
 
 #include "key_table.hpp"

@@ -1,5 +1,4 @@
 // Reads and writes the table of principals, which is the table that the foreign key of idempotency_keys refers to.
-// Used by request.cpp and open.cpp.
 #pragma once
 
 #include "core/uuid.hpp"

@@ -1,5 +1,4 @@
 // Calls the functions of sql/redirects.sql.
-// Called by open.cpp and close.cpp.
 #include "http/redirects.hpp"
 
 namespace idempotency::redirects {

@@ -1,5 +1,4 @@
 // The key of a request that has followed a stored 307 or 308. sql/redirects.sql has the rules.
-// Used by open.cpp and close.cpp.
 #pragma once
 
 #include <optional>

@@ -1,5 +1,4 @@
 // Our problem documents (RFC 9457) about keys, and which outcome of a claim gets which response.
-// Called by request.cpp, open.cpp, close.cpp and own_commits.cpp.
 #include "http/refusals.hpp"
 
 #include <algorithm>

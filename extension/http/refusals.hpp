@@ -1,5 +1,4 @@
 // The response to an HTTP request whose handler does not run: a replay or a refusal.
-// Used by request.cpp, open.cpp, close.cpp and own_commits.cpp.
 #pragma once
 
 #include <cstdint>

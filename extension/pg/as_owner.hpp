@@ -1,5 +1,4 @@
 // Runs the statements of a scope with the privileges of a table's owner.
-// Used by cleanup.cpp, mark.cpp, reports.cpp and principals.cpp.
 #pragma once
 
 #include <exception>

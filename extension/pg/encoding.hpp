@@ -1,5 +1,4 @@
 // Converts between the encoding of the database and UTF-8, which HTTP bodies and hashes use.
-// Used by fingerprint.cpp, protocol.cpp, open.cpp and close.cpp.
 #pragma once
 
 #include <optional>

@@ -1,5 +1,4 @@
 // Changes settings of PostgreSQL for the length of a scope, as the SET clause of a function does.
-// Used by begin.cpp, key_table.cpp, mark.cpp and cleanup.cpp.
 #pragma once
 
 #include <exception>

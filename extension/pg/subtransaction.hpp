@@ -1,5 +1,4 @@
 // Runs some work in a subtransaction, so that the transaction can go on if the work fails.
-// Used by open.cpp, close.cpp and principals.cpp.
 #pragma once
 
 #include "pg/boundary.hpp"

@@ -3,7 +3,7 @@
 
 Its round trips and its waits for the disk have to be exactly those of the tables below, and its
 reads of the catalogs must not grow with tables that it does not touch.
-Called by tests/run.sh: cost.py [PATTERN-OF-TITLES]
+Usage: cost.py [PATTERN-OF-TITLES]
 """
 
 import contextlib

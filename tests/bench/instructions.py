@@ -1,6 +1,6 @@
 """Sends requests to a server that runs under callgrind, and prints what each way costs there.
 
-Called by instructions.sh: instructions.py PREFIX-OF-COUNTS REQUESTS PATTERN-OF-WAYS [check|record]
+Usage: instructions.py PREFIX-OF-COUNTS REQUESTS PATTERN-OF-WAYS [check|record]
 """
 
 import hashlib

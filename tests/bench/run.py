@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Measures what a key costs, and writes the tables of docs/benchmarks/README.md.
 
-Called by make bench: run.py [trial]. A trial is short, and writes a copy into the build folder.
+Usage: run.py [trial]. A trial is short, and writes a copy into the build folder.
 """
 
 import contextlib

@@ -1,6 +1,6 @@
 """Counts the instructions of a request without a key, in services with and without our library.
 
-Called by instructions.sh, whose PostgreSQL runs under callgrind:
+PostgreSQL has to run under callgrind. Usage:
 without_key.py FOLDER-OF-CLUSTER REQUESTS PATTERN-OF-LIBRARIES
 """
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Fills in forms in a real browser, and for Django also those of its admin site, and one with a file. Prints a line per test. Called by tests/run.sh.
+# Fills in forms in a real browser, and for Django also those of its admin site, and one with a file. Prints a line per test.
 . "$(dirname "$0")/../support/lib.sh"
 . tests/conformance/apps/services.sh
 

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Uses the Node package with Prisma: without connectPrisma() it warns outside of $transaction.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 start_server

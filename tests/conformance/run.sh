@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the conformance suite, a client's view over HTTP, against the example server in C++.
-# Called by tests/run.sh: tests/conformance/run.sh cpp|adapters|portable|payments
+# Usage: tests/conformance/run.sh cpp|adapters|portable|payments
 . "$(dirname "$0")/../support/lib.sh"
 
 principals=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa,01890a5d-ac96-7b7c-8f89-37c3d0a6c0bb

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # The schema tools of Prisma and Drizzle drop each table that their schema lacks, but none of ours.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 start_server

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Each of the 30 tests that the specification names is in a program that make test runs. Prints a line per name.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 for program in unit integration conformance; do

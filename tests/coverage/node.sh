@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures with c8 which lines of the Node package its own tests reach. Prints a table, and fails
-# under 90 percent. Called by tests/run.sh.
+# under 90 percent.
 . "$(dirname "$0")/../../client/node/test/prepare.sh"
 
 export COMBINATIONS=all

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Which lines of the Python package its tests reach. Prints a table, then one line. Less than 90 percent is a failure.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh python3-coverage

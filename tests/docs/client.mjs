@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 // Tests client/examples/client.mjs against a stand-in for a service with keys. Prints a line per
-// test. Called by tests/run.sh. client_browser.sh has the tests in a browser, with a real service.
+// test. client_browser.sh has the tests in a browser, with a real service.
 import assert from 'node:assert/strict';
 import { webcrypto } from 'node:crypto';
 import { once } from 'node:events';

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the script of docs/clients.md with client/examples/client.mjs in a real browser, against a
-# service with keys. Prints a line per test. Called by tests/run.sh.
+# service with keys. Prints a line per test.
 . "$(dirname "$0")/../support/lib.sh"
 
 start_server

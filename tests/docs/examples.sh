@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Pastes each page of the manual into a new stock server, as reader.sh describes, and runs the programs in client/examples. Prints a line per example.
-# Called by tests/run.sh. The suites for messages.md, packages.md, production.md, the READMEs of the packages, the recipes and the languages run the programs of those pages.
+# The suites for messages.md, packages.md, production.md, the READMEs of the packages, the recipes and the languages run the programs of those pages.
 #
 #   examples.sh PAGE...   runs only these pages
 #   examples.sh FOLDER    runs the manual of a release

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the functions in client/examples/languages: each language sends the same requests. Prints a line per response.
-# Called by tests/run.sh. languages.sh FOLDER runs those of another release, whose pages are in FOLDER.
+# languages.sh FOLDER runs those of another release, whose pages are in FOLDER.
 . "$(dirname "$0")/../support/lib.sh"
 folder=${1:-.}
 programs=$folder/tests/docs/languages

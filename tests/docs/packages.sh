@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Follows the first screen of each package's README, and the labelled examples of packages.md and production.md. Prints a line per step.
 # Each installation is where the package's own command puts it, outside of the search path.
-# Called by tests/run.sh. The tests of each package run the other blocks of its README.
+# The tests of each package run the other blocks of its README.
 . "$(dirname "$0")/../support/lib.sh"
 
 . tests/docs/first_screen.sh

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Checks that links work, that errors and settings are documented, and that the site has each page. See also tests/docs/site.py.
-# Called by make docs and tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 broken_links() {

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 """Runs client/examples/recipes/postgrest.sql behind a stand-in, with the roles of PostgREST
-and the default privileges of Supabase. Prints a line per test. Called by tests/run.sh.
+and the default privileges of Supabase. Prints a line per test.
 
 With the argument "released", it tests the switch from the recipe in tests/released/1.2 instead.
 """

@@ -1,4 +1,4 @@
-"""A stand-in for PostgREST, which Debian does not have. Used by postgrest.py.
+"""A stand-in for PostgREST, which Debian does not have.
 
 It runs a request in the database as PostgREST does at its commit 4834678: see PreQuery.hs,
 Statements.hs, MainTx.hs and Error.hs there. It has no HTTP, and checks no signature of a token.

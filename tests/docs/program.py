@@ -1,4 +1,4 @@
-"""Runs the program of a recipe. Used by tests/docs/recipes.py."""
+"""Runs the program of a recipe."""
 import json
 import os
 import pathlib

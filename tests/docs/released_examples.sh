@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the examples of a released manual: commands, SQL with its output, C++, Python and Ruby. Its pages were written for one database,
-# which they share. Prints a line per example. Called by examples.sh.
+# which they share. Prints a line per example.
 #
 #   released_examples.sh FOLDER   a folder of tests/released
 . "$(dirname "$0")/../support/lib.sh"

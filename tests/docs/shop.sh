@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Pays in the shop of make demo, in a real browser: twice, with a network that fails, and on a phone. Takes the picture of docs/getting-started.md.
-# Called by tests/run.sh, and by make codegen: tests/docs/shop.sh [PICTURE]
+# Usage: tests/docs/shop.sh [PICTURE]
 . "$(dirname "$0")/../support/lib.sh"
 
 start_server

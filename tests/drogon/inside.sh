@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the services on Drogon, and runs their tests on a server whose messages are German. Prints a line per test.
-# Called by run.sh, or by you on a machine with its packages and the locale de_DE.UTF-8.
+# It needs the packages that run.sh installs, and the locale de_DE.UTF-8.
 #
 #   inside.sh service|service_address|service_thread ARGUMENT...   a target of CMakeLists.txt, and the arguments of suite.py
 #   inside.sh service slow                                         the rules about a slow server

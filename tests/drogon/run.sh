@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the driver for Drogon in a fresh chroot, since Debian 12 has no Drogon. Prints a line per test.
-# Called by tests/run.sh, as root. Tests what is committed.
+# Run it as root. Tests what is committed.
 #
 #   run.sh trixie|forky   Debian 13 has the oldest Drogon that we support, and Debian 14 the newest
 . "$(dirname "$0")/../support/lib.sh"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the SQL and isolation tests on a PostgreSQL that was built with assertions, and again with caches that forget everything at every chance.
-# Called by tests/run.sh. The server is built once, from Debian's source package, and stays in the build folder.
+# The server is built once, from Debian's source package, and stays in the build folder.
 . "$(dirname "$0")/../support/lib.sh"
 
 jobs=${JOBS:-$(nproc)}

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Stores JSON that would fill the memory as jsonb, in a session with a memory cap, with both installations. Prints a line per test.
 # Also computes the fingerprints of deep JSON and long tokens under that cap.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 cap=$((250 * 1024 * 1024)) # of private memory. As jsonb, the first body below took 420 MB.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The memory of a backend stays flat while it refuses a hundred thousand calls, each kind in a session of its own, or deletes many keys, and that of
 # the orders server while it handles requests. Prints a line per kind.
-# Called by tests/run.sh: tests/faults/memory.sh [CALLS_EACH [REQUESTS]]
+# Usage: tests/faults/memory.sh [CALLS_EACH [REQUESTS]]
 . "$(dirname "$0")/../support/lib.sh"
 
 calls=${1:-8000} requests=${2:-20000}

@@ -12,7 +12,7 @@ each key before its handler runs, so that retry has to be refused. Both end with
 standby that lags. With --operator, somebody releases and resolves keys meanwhile. With --citus, the
 service runs twice too, and workers are killed in place of the crash and the promotions. FOLDER has
 their clusters. With --proxy, an old primary also goes silent behind that proxy, and another one
-turns read-only. Called by tests/histories/run.sh and tests/operations/citus/history.sh.
+turns read-only.
 """
 import argparse
 import collections

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Records a history of each client, and checks it. Prints counts, then a line per history. README.md beside it describes the files.
-# Called by tests/run.sh: HISTORIES_SECONDS=N is how long each takes at least, HISTORIES=FOLDER keeps the files, WAYS chooses the clients.
+# HISTORIES_SECONDS=N is how long each takes at least, HISTORIES=FOLDER keeps the files, WAYS chooses the clients.
 . "$(dirname "$0")/../support/lib.sh"
 . tests/conformance/apps/services.sh
 . tests/libpqxx/compile.sh

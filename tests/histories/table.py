@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Prints a table of the counts, with totals. Called by run.sh: table.py FILE-WITH-COUNTS..."""
+"""Prints a table of the counts, with totals. Usage: table.py FILE-WITH-COUNTS..."""
 
 import json
 import sys

@@ -1,5 +1,4 @@
 // A part of a service in a shared library with hidden visibility.
-// Used by httplib_programs_test.cpp.
 #include "adapters/httplib.hpp"
 
 [[gnu::visibility("default")]] std::string path_in_hidden_library() {

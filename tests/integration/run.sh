@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the integration tests: the C++ library on a real server.
-# Called by tests/run.sh. The arguments are for GoogleTest. TEST_PROGRAM=boost_tests runs the tests that need Boost.
+# The arguments are for GoogleTest. TEST_PROGRAM=boost_tests runs the tests that need Boost.
 . "$(dirname "$0")/../support/lib.sh"
 
 start_server

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the driver for libpqxx with the installed version: the conformance program, the files *_test.py, the examples, and the compiler's messages.
-# Prints a line per test. Called by tests/run.sh. tests/packaging/versions.sh runs it with libpqxx 6.4, 7 and 8.
+# Prints a line per test. tests/packaging/versions.sh runs it with libpqxx 6.4, 7 and 8.
 #
 #   run.sh                    with the extension
 #   run.sh portable           with the SQL-only installation, more random handlers, and more cut connections

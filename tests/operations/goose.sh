@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Installs the extension with goose on a stock server. tests/conformance/apps/go/check.sh covers goose without a superuser.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 . tests/conformance/apps/go/toolchain.sh
 

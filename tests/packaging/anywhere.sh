@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Installs each part outside of the checkout, from a git URL and from its package, and sends a request twice: the second one gets the first response.
 # The packages follow the first screen of their README with that source, so their own commands install the functions and tables. Prints a line per way.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 . tests/docs/first_screen.sh

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Builds for Linux on arm64, where char is unsigned, and runs tests in qemu. Prints a line per test.
-# Called by tests/run.sh.
 #
 # Debian's packages for arm64 are only unpacked into a temporary folder. We call qemu by name, so
 # nothing is registered with the kernel. qemu keeps this machine's memory order, and finds no races.

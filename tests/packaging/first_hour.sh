@@ -2,7 +2,7 @@
 # Two newcomers, each with a fresh Debian, type the manual word by word as ordinary users. The first follows
 # docs/getting-started.md to a restored dump. The second follows README.md, the installation, and the first screens for
 # Node and Python. Prints each command with its time. A third machine runs the steps of the Dockerfile.
-# Called by tests/run.sh, as root: first_hour.sh [RELEASE]
+# Usage, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
 
 [ "$(id -u)" = 0 ] || {

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Runs make installcheck twice on a server with Debian's default logins. Prints a line per test.
-# Called by tests/packaging/servers.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 roles() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compiles and links for macOS on arm64, and runs nothing. Prints a line per test.
-# Called by tests/run.sh. It needs micromamba.
+# It needs micromamba.
 #
 #   macos.sh extension   finds most with PostgreSQL 15 to 17, whose int64 is not int64_t on macOS
 #   macos.sh library     also the tools, the example and the programs of make test

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs before the compiler, and takes an object file from the build folder of the tests if it is there.
-# Called by CMake in tests/packaging/install.sh: reuse_object.sh BUILD-FOLDER COMPILER ARGUMENT...
+# Usage: reuse_object.sh BUILD-FOLDER COMPILER ARGUMENT...
 set -euo pipefail
 
 built=$1

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the SQL tests of both installations on another major version of PostgreSQL. Prints a line per test.
-# Called by tests/run.sh. Tests the files of the working tree, in a copy, since the extension is built for each server.
+# Tests the files of the working tree, in a copy, since the extension is built for each server.
 #
 #   servers.sh 16|17|18   from conda-forge, which takes micromamba
 #   servers.sh 19         from Debian's unstable or experimental packages, in a chroot, which takes root

@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Prints each symbol of a library that is exported but not public, or public but not exported.
 
-Called by install.sh: symbols.py STATIC-LIBRARY FOLDER-OF-INSTALLED-HEADERS
+Usage: symbols.py STATIC-LIBRARY FOLDER-OF-INSTALLED-HEADERS
 """
 
 import re

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Builds the library in other ways than make does, moves each installation, and builds programs on it. Prints a line per test.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh clang-19 libc++-19-dev libc++abi-19-dev locales

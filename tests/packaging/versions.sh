@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the C++ adapters with the oldest and the newest versions of their libraries, on the library that make has built. Prints a line per test.
-# Called by tests/run.sh. The oldest versions come from Debian 12, which takes root. The others come from conda-forge, which takes micromamba.
+# The oldest versions come from Debian 12, which takes root. The others come from conda-forge, which takes micromamba.
 #
 #   versions.sh [ROW...]   the rows are servers_oldest servers_newest libpqxx_6 libpqxx_7 libpqxx_8
 . "$(dirname "$0")/../support/lib.sh"

@@ -2,7 +2,7 @@
 
 A generated transaction mixes ways to write to listed and to other tables. If anything but a listed
 table has changed after its commit, it has to have the mark. If it only kept the books, it must not.
-Called by run.sh, with libpq's variables: random_bookkeeping.py [TRANSACTIONS [SEED]]
+Usage, with libpq's variables: random_bookkeeping.py [TRANSACTIONS [SEED]]
 """
 
 import json

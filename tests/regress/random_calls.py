@@ -1,8 +1,8 @@
 """Seeded random requests, on which all implementations have to agree.
 
 The extension and the SQL-only installation return the same and store the same, and
-idempotency_open replays the rows of version 1.2 as that version did. Called by run.sh, which makes
-the databases: random_calls.py [REQUESTS [SEED]]
+idempotency_open replays the rows of version 1.2 as that version did.
+Usage, once run.sh has made the databases: random_calls.py [REQUESTS [SEED]]
 """
 
 import collections

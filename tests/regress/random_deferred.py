@@ -2,7 +2,7 @@
 
 A generated program runs once in transactions of its own, and once in the savepoints of a request
 whose key is open. Each statement has to have the same result, and the same rows have to remain.
-Called by run.sh, with libpq's variables: random_deferred.py [PROGRAMS [SEED]]
+Usage, with libpq's variables: random_deferred.py [PROGRAMS [SEED]]
 """
 
 import itertools

@@ -1,7 +1,7 @@
 """Compares what idempotency_close stores and returns with jsonb_in and jsonb_out, byte for byte.
 
-The documents are generated, and a quarter of them is damaged. Called by run.sh and by
-tests/faults/sanitize.sh, with libpq's variables: random_json.py [DOCUMENTS [SEED]]
+The documents are generated, and a quarter of them is damaged.
+Usage, with libpq's variables: random_json.py [DOCUMENTS [SEED]]
 """
 
 import collections

@@ -1,7 +1,7 @@
 """Removes the stored secrets of generated applications, whose ids and route names look alike.
 
 Each route knows whether it returns a secret, so the verdict does not depend on the search.
-Called by run.sh, with libpq's variables: random_secrets.py [APPLICATIONS [SEED]]
+Usage, with libpq's variables: random_secrets.py [APPLICATIONS [SEED]]
 """
 
 import random

@@ -2,7 +2,7 @@
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
 # tell a partitioned table apart), and portable (all, with sql/portable.sql).
 # schema runs some in a schema of their own, and random compares the installations and the versions on generated calls.
-# Called by tests/run.sh. SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
+# SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
 . "$(dirname "$0")/../support/lib.sh"
 
 suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|portable|schema [TEST...], or random [REQUESTS [SEED]]}

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Holds the architecture: which part may include what, and which layer may import which. Prints a line per rule.
-# Called by make arch and tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 # Lines "FILE: INCLUDE" of the sources below some folders.

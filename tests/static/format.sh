@@ -2,7 +2,6 @@
 # Formats all sources except those in older_files: C++ at 120 columns, and JavaScript, Python and Ruby at 100.
 # Go and shell keep their lines. SQL and the functions to copy in Java, PHP and Rust have no formatter here, so lint.sh only checks their width.
 # The formatters do not break strings, and most do not break comments. The linters name the lines that you have to wrap.
-# Called by make format.
 . "$(dirname "$0")/lib.sh"
 
 new_files_like '\.(cpp|hpp)$' | xargs clang-format -i

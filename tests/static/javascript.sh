@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks all JavaScript and TypeScript with ESLint and Prettier, and the Node package with tsc.
-# Each check also has to find planted faults. Called by make lint and tests/run.sh.
+# Each check also has to find planted faults.
 #
 #   javascript.sh           checks
 #   javascript.sh format    formats the files that it checks with Prettier

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks scripts, texts, C++, Go and SQL: shellcheck, shfmt, codespell, clang-format, gofmt, and the rules that hold for every file. Prints a line per rule.
-# Each rule also has to find a planted fault. Called by make lint and tests/run.sh.
+# Each rule also has to find a planted fault.
 . "$(dirname "$0")/lib.sh"
 
 # A rule gets files. It prints what it finds, or fails.

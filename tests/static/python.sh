@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Checks all files in Python with flake8 and black, and the package and the programs that judge it with mypy. Prints a line per check.
 # Their options are in .flake8, lib.sh and mypy.ini. Each check also has to find planted faults.
-# Called by make lint and tests/run.sh.
 . "$(dirname "$0")/lib.sh"
 
 package='^client/python/pg_idempotency/.*\.py$'

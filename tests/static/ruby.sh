@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks all files in Ruby with RuboCop, validates the signature of the gem with rbs, and compares it with the code. Prints a line per check.
-# Each check also has to find planted faults. Called by make lint and tests/run.sh.
+# Each check also has to find planted faults.
 . "$(dirname "$0")/lib.sh"
 
 # The signature names a class of Rails, whose own signatures Debian does not have.

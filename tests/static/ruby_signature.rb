@@ -1,4 +1,4 @@
-# Compares the signature of the gem with its code, and prints each difference. Called by ruby.sh:
+# Compares the signature of the gem with its code, and prints each difference. Usage:
 #
 #   ruby -I client/ruby/lib tests/static/ruby_signature.rb SIGNATURE-FOLDER...
 require 'pathname'

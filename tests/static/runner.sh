@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Tests the scripts that the other suites rely on: the runner sees each kind of failure, and an archive has the files of a checkout.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 # A copy of the runner, whose only suite is this script.

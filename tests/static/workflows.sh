@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Checks the GitHub workflows with actionlint. Debian lacks it, so micromamba takes it from conda-forge.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 micromamba create --yes --quiet --prefix "$work/tools" --override-channels --channel conda-forge actionlint

@@ -1,4 +1,4 @@
-// A page in a real browser, and tests that print a line. Used by shop.mjs and forms.mjs.
+// A page in a real browser, and tests that print a line.
 import puppeteer from 'puppeteer-core';
 
 const browser = await puppeteer.launch({

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Prints the files of the project, one per line: those that git knows or would add. A source archive has no git, so there it reads .gitignore itself.
-# Called by the linters, make format and debian/build.sh.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 

@@ -1,5 +1,4 @@
 // Replaces the time after which a lost connection no longer lets a handler run again.
-// Used by the fixtures of the C++ tests, because on a busy machine even a trivial attempt can take a second.
 #pragma once
 
 #include <chrono>

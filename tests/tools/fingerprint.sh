@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compares canonical JSON and the fingerprint with the published vectors, and with an independent reader on random documents.
-# Called by tests/run.sh. "long" runs tens of thousands of documents in place of thousands.
+# "long" runs tens of thousands of documents in place of thousands.
 . "$(dirname "$0")/../support/lib.sh"
 
 form_fits_in() { # MEGABYTES PIECE: the form is 1 MiB of that piece

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Checks that a wrong type gets one error or warning from the public headers, which names the remedy. Prints a line per test.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 # An installed header is a system header, so a warning inside of it would not be shown.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs google-java-format on the package, its example and its tests. Called by run.sh.
+# Runs google-java-format on the package, its example and its tests.
 #
 #   format.sh            prints the files that it would change
 #   format.sh --write    changes them

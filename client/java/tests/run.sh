@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Tests what the conformance service cannot show of client/java: its layout, its README, Spring Boot, outages and costs.
-# Called by tests/run.sh.
 #
 #   run.sh [PYTEST-ARGUMENT...]
 #   run.sh released [PYTEST-ARGUMENT...]    tests with the filter of 1.6, after tests/released/unpack.sh

@@ -1,4 +1,4 @@
-// Serves one handler through each entry point of the package. Used by *.test.mjs.
+// Serves one handler through each entry point of the package.
 // NestJS and Fastify take a second to load, so a file loads them only if it uses them.
 import { once } from 'node:events';
 import { parse } from 'node:querystring';

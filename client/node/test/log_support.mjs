@@ -1,4 +1,4 @@
-// Sends writes with a key, and reads what the package logs about them. Used by *.test.mjs.
+// Sends writes with a key, and reads what the package logs about them.
 import { protect } from 'pg-idempotency';
 import { newPool } from './own_commits.mjs';
 import { newKey } from './support.mjs';

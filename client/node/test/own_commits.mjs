@@ -1,4 +1,4 @@
-// A service whose handler keeps its own commits, and ways to disturb it. Used by *.test.mjs.
+// A service whose handler keeps its own commits, and ways to disturb it.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { after } from 'node:test';

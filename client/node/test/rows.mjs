@@ -1,4 +1,4 @@
-// Rows, errors and events for tests of transactions. Used by *.test.mjs.
+// Rows, errors and events for tests of transactions.
 import { randomUUID } from 'node:crypto';
 import { sqlRow } from './support.mjs';
 

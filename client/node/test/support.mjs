@@ -1,4 +1,4 @@
-// A service for each test of the package, and the table that it writes to. Used by *.test.mjs.
+// A service for each test of the package, and the table that it writes to.
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { after } from 'node:test';

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the Node package with the oldest and the newest versions that its README declares.
-# Called by tests/run.sh: versions.sh [oldest|newest]
+# Usage: versions.sh [oldest|newest]
 . "$(dirname "$0")/../../../tests/support/lib.sh"
 
 nest() { echo "@nestjs/common@$1 @nestjs/core@$1 @nestjs/platform-express@$1"; } # VERSION

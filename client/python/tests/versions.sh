@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Runs the tests of the package with the oldest and the newest versions that pyproject.toml allows, from PyPI. Prints a line for each.
-# Called by tests/run.sh.
 #
 #   versions.sh [oldest|newest [PYTEST-ARGUMENT...]]
 . "$(dirname "$0")/../../../tests/support/lib.sh"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests of the gem and the conformance rules with the Rails of newer Debian releases, each
-# in a fresh chroot. Prints a line per test. Called by tests/run.sh, as root. PostgreSQL runs
+# in a fresh chroot. Prints a line per test. Run it as root. PostgreSQL runs
 # outside of the chroots.
 #
 #   versions.sh [RELEASE:INSTALLATION...]   the default is trixie:extension forky:portable

@@ -1,5 +1,4 @@
 // Finds mistakes in a connection string, because libpq's messages about them can quote the password.
-// Called by logins.cpp.
 #pragma once
 
 #include <string>

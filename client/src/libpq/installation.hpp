@@ -1,5 +1,4 @@
 // Checks whether our SQL functions in the database are new enough to store headers.
-// Called by keyed_request.cpp.
 #pragma once
 
 #include "idempotency/transaction.hpp"

@@ -1,5 +1,4 @@
 // Sends several statements at once and waits for all of their results: one round trip, in libpq's pipeline mode.
-// Called by transactions, and by the pool for its settings.
 #pragma once
 
 #include <libpq-fe.h>

@@ -1,4 +1,4 @@
-// The queries of the protocol as statements for libpq, and their rows. Used by Stage and by AtMostOnce.
+// The queries of the protocol as statements for libpq, and their rows.
 #pragma once
 
 #include <optional>

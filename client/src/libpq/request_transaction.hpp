@@ -1,5 +1,4 @@
 // The transaction that a handler or a step gets, and the connection that it borrows.
-// Used by the stage.
 #pragma once
 
 #include <chrono>

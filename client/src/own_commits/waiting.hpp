@@ -1,5 +1,5 @@
 // Decides whether a retry waits for the attempt that has its key. Waiting takes a thread, and the attempt may have died
-// with its process, so the retries after a crash must not all wait. Used by the exchange.
+// with its process, so the retries after a crash must not all wait.
 #pragma once
 
 #include <mutex>

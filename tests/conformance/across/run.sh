@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Starts the conformance service of each library on one database, and runs replays_test.py. Prints a line per test.
-# Called by tests/run.sh. Its arguments go to pytest.
+# Its arguments go to pytest.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/conformance/apps/services.sh
 export PYTHONDONTWRITEBYTECODE=1

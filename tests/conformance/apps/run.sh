@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Runs the conformance program against the services of Node, Python, Rails, Go and Java. Prints a line per test.
-# Called by tests/run.sh and client/node/test/versions.sh.
 #
 #   run.sh [--failover|--slow-server] SERVICE[,SERVICE...] [TEST...]    services.sh has the names, and an option chooses those rules
 #
@@ -16,7 +15,7 @@
 export PYTHONDONTWRITEBYTECODE=1
 rules=usual
 case ${1:-} in --failover | --slow-server) rules=${1#--} && shift ;; esac
-[ $# != 0 ] || { sed -n '5s/^#   /usage: /p' "$apps/run.sh" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
+[ $# != 0 ] || { sed -n '4s/^#   /usage: /p' "$apps/run.sh" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
 
 language_of() { # SERVICE
   case $1 in

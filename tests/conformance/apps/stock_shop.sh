@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Follows docs/setup.md and docs/operating.md#by-hand on the stock server in STOCK_CLUSTER, and stops before the SQL-only installation and the example's table.
-# Called by the tests of the READMEs for Go and Java.
 set -euo pipefail
 support=$(cd "$(dirname "$0")/../../support" && pwd)
 USER=$(id -un)

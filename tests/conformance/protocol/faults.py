@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Shows that check.py can fail: it plants one fault at a time in a copy of the reference library.
 
-Called by run.sh. Prints a line per fault.
+Prints a line per fault.
 """
 import argparse
 import shutil

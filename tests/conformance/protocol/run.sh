@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Runs check.py against the reference library, and tests check.py itself. Prints a line per test.
-# Called by tests/run.sh.
 #
 #   run.sh                              all tests with the SQL-only installation, and with the extension too if COMBINATIONS=all
 #   run.sh extension|portable [TEST...] these tests with one installation
@@ -14,7 +13,7 @@ export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
 
 case ${1:-default} in
   default | extension | portable | failover | slow | faults) ;;
-  *) sed -n '5,9s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+  *) sed -n '4,8s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
 start_server -c deadlock_timeout=50ms

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Runs the conformance program and random handlers against Stage, and the former against AtMostOnce. Prints a line per test.
-# Called by tests/run.sh.
 #
 #   run.sh                     all tests, and 150 random handlers
 #   run.sh protocol [TEST...]  tests of the conformance program
@@ -19,7 +18,7 @@ export PYTHONPATH=tests/vectors:$protocol PYTHONDONTWRITEBYTECODE=1
 
 case ${1:-both} in
   both | protocol | once | failover | slow | random | sanitizers) ;;
-  *) sed -n '5,11s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
+  *) sed -n '4,10s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
 
 start_protocol_server stage "${INSTALLATION:-extension}"

@@ -1,5 +1,5 @@
 // Prints the key that a handler in Node sends to a payment provider, for each Idempotency-Key in
-// the arguments. Called by tests/docs/languages.sh.
+// the arguments.
 import { once } from 'node:events';
 import express from 'express';
 import pg from 'pg';

@@ -1,5 +1,5 @@
 <?php
-// Sends requests by the function in client/examples/languages, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
+// Sends requests by the function in client/examples/languages, on one connection. tests/docs/languages.sh says what the arguments are.
 require __DIR__ . '/keyed_request.php';
 
 $connect = function () use ($argv): PDO {

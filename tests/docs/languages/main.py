@@ -1,6 +1,6 @@
 """Sends requests by the function in client/examples/languages, on one connection.
 
-Called by tests/docs/languages.sh, which says what the arguments are.
+tests/docs/languages.sh says what the arguments are.
 """
 
 import logging

@@ -1,4 +1,4 @@
-// Sends requests by the function in client/examples/languages, on one connection. Called by tests/docs/languages.sh, which says what the arguments are.
+// Sends requests by the function in client/examples/languages, on one connection. tests/docs/languages.sh says what the arguments are.
 mod keyed_request;
 
 use deadpool_postgres::{Config, PoolConfig};

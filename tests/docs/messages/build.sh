@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the consumer of one language. Called by consumers.py.
+# Builds the consumer of one language.
 #
 #   build.sh cpp|released|go|java FOLDER
 set -euo pipefail

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The N-th allocation or SPI call of the extension fails, for N from 1 until nothing fails any more.
-# Called by tests/run.sh. GTEST_FILTER chooses tests.
+# GTEST_FILTER chooses tests.
 . "$(dirname "$0")/../../support/lib.sh"
 
 cmake --build "$build" --target extension_anomalies --parallel "$(nproc)" >"$work/log" || { cat "$work/log" && exit 1; }

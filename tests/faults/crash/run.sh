@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # One effect per request: keyed requests while backends, servers and connections are killed. Prints counts, then a line per claim.
-# Called by tests/run.sh. CRASH_SECONDS=N (30) is how long, SEED=N chooses the faults and their order.
+# CRASH_SECONDS=N (30) is how long, SEED=N chooses the faults and their order.
 . "$(dirname "$0")/../../support/lib.sh"
 
 cmake --build "$build" --target crash_tests --parallel "$(nproc)" >"$work/log" || { cat "$work/log" && exit 1; }

@@ -1,5 +1,5 @@
 // libFuzzer target: no body, type or pointer crashes the fingerprint, and SQL gets the same one from the covered body.
-// Called by tests/faults/fuzz/run.sh. An input is a line with a Content-Type, a line with a pointer, and the body.
+// An input is a line with a Content-Type, a line with a pointer, and the body.
 #include <algorithm>
 #include <cstdint>
 #include <cstdlib>

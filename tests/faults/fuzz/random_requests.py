@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares client/core with tests/vectors/covered_body.py on random forms, uploads and pointers.
 
-It writes their vectors, and has the unit tests read them. Called by tests/tools/fingerprint.sh.
+It writes their vectors, and has the unit tests read them.
 """
 from __future__ import annotations
 

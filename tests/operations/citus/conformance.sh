@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the conformance program against two processes of the Express service on a Citus cluster. Prints a line per test.
-# Called by run.sh: conformance.sh [TEST...]
+# Usage: conformance.sh [TEST...]
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/citus/cluster.sh
 program=tests/conformance/protocol

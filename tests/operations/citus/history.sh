@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Kills the workers of a Citus cluster: at each moment of a COMMIT, and during a history with each guarantee. Prints a line per test.
-# Called by run.sh. HISTORIES_SECONDS=N is how long each history takes at least.
+# HISTORIES_SECONDS=N is how long each history takes at least.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/citus/cluster.sh
 export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/support

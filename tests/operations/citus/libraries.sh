@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests of libraries.py against each library, with the keys and the effects on the workers. Prints a line per test.
-# Called by run.sh. It starts a cluster of its own.
+# It starts a cluster of its own.
 #
 #   PG_CONFIG=... libraries.sh [reference|express|django|flask|fastapi|rails|stage|libpqxx ...]    with Citus installed for PG_CONFIG
 . "$(dirname "$0")/../../support/lib.sh"

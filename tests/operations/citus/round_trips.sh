@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Counts the commands that the coordinator sends to its workers for requests to the Express service, and tests how they commit.
-# Called by run.sh. Prints a line per test, and then the table for the manual.
+# Prints a line per test, and then the table for the manual.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/citus/cluster.sh
 

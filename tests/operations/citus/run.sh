@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Everything on Citus. Called by make check-citus.
+# Everything on Citus.
 # It starts a coordinator and two workers on loopback, if Citus is installed for PG_CONFIG. With CITUS="host=... dbname=...", it runs
 # ../citus.sh on a cluster of yours.
 here=$(dirname "$(realpath "$0")")

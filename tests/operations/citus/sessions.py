@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Two connections of SQLAlchemy that alternate in one request, with writes on workers of Citus.
 
-Called by libraries.sh, with libpq's variables for its database. It fails if a rule is broken.
+libpq's variables name its database. It fails if a rule is broken.
 """
 import uuid
 

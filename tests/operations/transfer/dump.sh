@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Moves the key store by pg_dump and pg_restore to another cluster, in every format. Prints a line per test.
-# Called by tests/operations/transfer/run.sh.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/transfer/keys.sh
 

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Moves the key store by logical replication to another cluster, and switches over. Prints a line per test.
-# Called by tests/operations/transfer/run.sh.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/transfer/keys.sh
 

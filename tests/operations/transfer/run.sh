@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Moves a database with keys in each way that PostgreSQL has, between servers of its own.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../../support/lib.sh"
 
 for way in dump logical standby; do "tests/operations/transfer/$way.sh" || failed=1; done

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # The key store on a hot standby, and after the standby took over from a primary that is gone. Prints a line per test.
-# Called by tests/operations/transfer/run.sh.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/transfer/keys.sh
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The application has policies, views and indexes that depend on our functions. An update of the
-# SQL-only installation keeps them, and replaces the functions in place. Called by tests/run.sh.
+# SQL-only installation keeps them, and replaces the functions in place.
 . "$(dirname "$0")/../../support/lib.sh"
 
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Servers that run 1.10, 1.9, 1.8, 1.7, 1.6, 1.5, 1.4, 1.3, 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line
 # per claim. The old versions come from git, and are compiled.
-# Called by tests/run.sh. from_source.sh COMMIT... starts only from these commits.
+# from_source.sh COMMIT... starts only from these commits.
 . "$(dirname "$0")/lib.sh"
 
 # A server with the extension of another commit, built without optimisation.

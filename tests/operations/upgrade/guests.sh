@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # All guests share one principal, whose row the foreign key locks. Without that constraint they write no multixacts, their stored keys replay,
-# and no update brings it back. Called by tests/run.sh. from_source.sh has the packages of 1.3 on such a table.
+# and no update brings it back. from_source.sh has the packages of 1.3 on such a table.
 . "$(dirname "$0")/lib.sh"
 
 foreign_keys="SELECT count(*) FROM pg_constraint WHERE contype = 'f' AND conrelid::regclass::text LIKE 'idempotency_keys%'"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Databases with the SQL of each released version get this one, in both installations. Every stored key replays, and the result is like a new installation.
-# Called by tests/run.sh. It compiles no old commit, because the stored rows are in tests/released.
+# It compiles no old commit, because the stored rows are in tests/released.
 . "$(dirname "$0")/lib.sh"
 
 goose_table='CREATE TABLE goose_db_version (id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'

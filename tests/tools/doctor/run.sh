@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests of idempotency-doctor: each fault is made in a real database, the doctor must report it, and the commands that it prints must fix it.
-# Called by tests/run.sh. The server is this suite's own, since files of the extension are taken away from it.
+# The server is this suite's own, since files of the extension are taken away from it.
 . "$(dirname "$0")/../../support/lib.sh"
 
 PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian

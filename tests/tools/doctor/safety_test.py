@@ -1,6 +1,6 @@
 """The doctor finds exposed superusers, exposed responses and stopped jobs, and exposes nobody.
 
-Called by run.sh. The server has passwords. It starts no jobs, so the tests write their history.
+The server has passwords. It starts no jobs, so the tests write their history.
 """
 
 from __future__ import annotations

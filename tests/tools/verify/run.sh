@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests idempotency-verify in front of a service that has each fault. Prints a line per test.
-# Called by tests/run.sh. Its arguments go to pytest.
+# Its arguments go to pytest.
 . "$(dirname "$0")/../../support/lib.sh"
 
 /usr/bin/python3 -B -m pytest --verbose tests/tools/verify "$@" || failed=1

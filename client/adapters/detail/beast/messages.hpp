@@ -1,5 +1,4 @@
 // Translates between the messages of Boost.Beast and ours.
-// Used by both adapters for that library.
 #pragma once
 
 #include <boost/beast/http/message.hpp>

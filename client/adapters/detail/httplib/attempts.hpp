@@ -1,5 +1,4 @@
 // Lets the handler of a keyed request work on the response of cpp-httplib, as it does without a key.
-// Used by the adapters for existing handlers.
 #pragma once
 
 #include <httplib.h>

@@ -1,5 +1,4 @@
 // Converts a request that cpp-httplib has read to ours.
-// Used by the adapters for existing handlers.
 #pragma once
 
 #include <httplib.h>

@@ -1,5 +1,4 @@
 // Converts our response to that of cpp-httplib.
-// Used by both adapters for that server.
 #pragma once
 
 #include <httplib.h>

@@ -1,5 +1,5 @@
 // The only file that uses private names of cpp-httplib. It lets a route read its body itself, and still keep its place
-// in the order of routes. It also tells whether a route streams its response. Used by both adapters for that server.
+// in the order of routes. It also tells whether a route streams its response.
 #pragma once
 
 #include <httplib.h>

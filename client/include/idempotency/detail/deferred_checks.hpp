@@ -1,6 +1,6 @@
 // The statements that check deferred constraints where a handler would have committed. They are needed because the
 // RELEASE of a savepoint checks nothing.
-// Used by the stage and by the driver for libpqxx. It is not part of the interface.
+// It is not part of the interface.
 #pragma once
 
 #include <functional>

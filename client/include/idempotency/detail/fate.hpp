@@ -1,5 +1,5 @@
 // Records whether a handler's transaction and its savepoints have committed, which decides whether a hook runs.
-// Used by the driver for libpqxx. It is not part of the interface.
+// It is not part of the interface.
 #pragma once
 
 #include <cstddef>

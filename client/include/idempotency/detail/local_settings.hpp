@@ -1,6 +1,6 @@
 // Helps to undo SET LOCAL for the settings in libpqxx::Options::local_settings when a handler's transaction commits. In
 // a keyed request that transaction is only a savepoint, so PostgreSQL would keep the values.
-// Used by the driver for libpqxx. It is not part of the interface.
+// It is not part of the interface.
 #pragma once
 
 #include <string>

@@ -1,5 +1,5 @@
 // Lets code in a shared library, such as one loaded with dlopen, find the request that runs in its thread.
-// Used by the driver for libpqxx. It is not part of the interface.
+// It is not part of the interface.
 #pragma once
 
 #include <map>

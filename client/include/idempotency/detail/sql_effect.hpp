@@ -1,5 +1,5 @@
 // What the text of a statement tells about its effect.
-// Used by the driver for Drogon. It is not part of the interface.
+// It is not part of the interface.
 #pragma once
 
 #include <string>

@@ -1,5 +1,5 @@
 // Finds the statements in an SQL text, and reads their keywords.
-// Used by the stage and by the driver for Drogon. It is not part of the interface.
+// It is not part of the interface.
 #pragma once
 
 #include <string_view>

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the lines of the README for ORMs, SvelteKit, React Router, NestJS and hidden routes.
-# It installs them, which make check does not. Called by tests/run.sh: run.sh [TEST-FILE...]
+# It installs them, which make check does not. Usage: run.sh [TEST-FILE...]
 #
 # NODE_PACKAGES names other versions to install.
 . "$(dirname "$0")/../prepare.sh"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs random handlers without the Node package and behind it, in one transaction and with own
-# commits. Called by tests/run.sh.
+# commits.
 #
 #   run.sh        on pg, Drizzle, Kysely and Knex
 #   run.sh all    also on TypeORM, Sequelize, MikroORM and Prisma, which it installs

@@ -1,5 +1,4 @@
 // Writes each event into the log, where the conformance program looks for it.
-// Used by the services on the stage, on libpqxx and on Drogon.
 #pragma once
 
 #include <cstdio>

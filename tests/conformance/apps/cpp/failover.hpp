@@ -1,5 +1,4 @@
 // What an application on libpq does to survive the rules about failovers.
-// Used by the services on the stage and on libpqxx.
 #pragma once
 
 #include <httplib.h>

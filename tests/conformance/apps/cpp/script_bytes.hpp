@@ -1,5 +1,4 @@
 // The bytes of a response, from the JSON in the header Script of the conformance program.
-// Used by the services on the stage, on libpqxx and on Drogon.
 #pragma once
 
 #include <cstddef>

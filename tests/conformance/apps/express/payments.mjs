@@ -2,8 +2,8 @@
 // send copies, hang up, and try another amount with the same key, and the service is killed at
 // every step. In the end, each card is charged once, and each client knows the truth. Beside them,
 // others write notes.
-// Called by tests/conformance/run.sh, with libpq's variables: payments.mjs [steps|transaction
-// [PAYMENTS]]. In a transaction, the handler waits for the bank in it.
+// Usage, with libpq's variables: payments.mjs [steps|transaction [PAYMENTS]].
+// In a transaction, the handler waits for the bank in it.
 import { fork } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { EventEmitter, once } from 'node:events';

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the conformance service of client/go as FOLDER/service. Called by services.sh.
+# Builds the conformance service of client/go as FOLDER/service.
 #
 #   build.sh FOLDER
 set -euo pipefail

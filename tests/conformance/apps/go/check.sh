@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Runs the linters and the tests of client/go, and the lines of its README. Prints a line per test.
-# Called by tests/run.sh.
 #
 #   check.sh [released]   with the word, it compares with released versions, after tests/released/unpack.sh
 #   check.sh -run NAME    runs only these tests of the folder behaviour
@@ -145,5 +144,5 @@ case ${1:-} in
     ;;
   released) test_beside_the_release ;;
   -run) test_behaviour "$@" || failed=1 ;;
-  *) sed -n '5,6s/^#   /usage: /p' "$module/check.sh" >&2 && exit 2 ;;
+  *) sed -n '4,5s/^#   /usage: /p' "$module/check.sh" >&2 && exit 2 ;;
 esac

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the conformance service of client/java. Called by services.sh and client/java/tests/run.sh.
+# Builds the conformance service of client/java.
 #
 #   build.sh FOLDER    gets the classes, the jars, and a Maven repository with the package
 #

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the service on Spring Boot into FOLDER/boot, after ../build.sh. Called by services.sh and client/java/tests/run.sh.
+# Builds the service on Spring Boot into FOLDER/boot, after ../build.sh.
 #
 #   build.sh FOLDER
 #
