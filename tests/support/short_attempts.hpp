@@ -1,4 +1,5 @@
 // Replaces the time after which a lost connection no longer lets a handler run again.
+// The C++ tests need that, because on a busy machine even a trivial attempt can take a second.
 #pragma once
 
 #include <chrono>
