@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -162,3 +163,39 @@ def test_applied_file_does_not_stop_later_ones(application: Application) -> None
     application.write("-- +goose Up", UP, "-- +goose Down;", DOWN)
     application.write("-- +goose Up", UP, number=2)
     assert (application.migrate("up").returncode, application.ran()) == (0, ["up", "up"])
+
+
+@pytest.mark.parametrize("verb", ["up", "down", "status"])
+@pytest.mark.parametrize("name", ["00002_seats.sql", "2_seats.sql"])
+def test_a_number_that_is_used_twice_is_refused(
+    application: Application, verb: str, name: str
+) -> None:
+    lines = ["-- +goose Up", UP, "-- +goose Down", DOWN]
+    (application.folder / name).write_text("\n".join(lines))
+    application.write(*lines, number=1)
+    application.write(*lines, number=2)
+    result = application.migrate(verb)
+    assert (result.returncode, result.stdout) == (1, "")
+    assert f"00002_own.sql and {name} have the same number" in result.stderr
+    assert application.ran() == []
+
+
+def copy_our_migrations(folder: Path) -> None:
+    for file in [*ROOT.glob("migrations/*.sql"), *ROOT.glob("migrations/partitioned/*.sql")]:
+        shutil.copy(file, folder)
+
+
+def test_a_number_of_the_installation_is_refused(application: Application) -> None:
+    copy_our_migrations(application.folder)
+    application.write("-- +goose Up", UP, "-- +goose Down", DOWN, number=1)
+    assert "have the same number" in application.migrate("up").stderr
+    assert application.ran() == []
+
+
+def test_our_optional_migration_may_follow_one_with_its_number(tmp_path: Path) -> None:
+    with running_cluster() as cluster:
+        application = Application(tmp_path, cluster.conninfo)
+        copy_our_migrations(application.folder)
+        application.write("-- +goose Up", UP, "-- +goose Down", DOWN, number=4)
+        assert "applied 00004_partitioned_keys.sql" in application.migrate("up").stdout
+        assert application.ran() == ["up"]
