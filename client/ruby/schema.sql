@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.11';
-SET LOCAL idempotency_migrate.portable_hash = '0fe4cdc23df32272c312a691a5648b36072af00387753ce64fda7d16fdfc5c87';
+SET LOCAL idempotency_migrate.portable_hash = '1c84148934b3ad53707d2e437281c690871c437f58f2098e3386f9f2cd07aab2';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -923,8 +923,11 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key 
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   claim @extschema@.idempotency_claim_result := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, key);
+  ignored text;
 BEGIN
-  IF claim.outcome <> 'started' THEN
+  IF claim.outcome = 'started' THEN
+    ignored := @extschema@.idempotency_watch_client();
+  ELSE
     PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
   END IF;
   RETURN (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
