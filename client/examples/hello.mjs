@@ -14,7 +14,7 @@ const app = express().use(express.json(), authenticate);
 app.use(protect(pool, {
   principal: (req) => req.user?.id,
   keyFormat: 'text', // accept any key
-  maxBodyValues: 300_000, // limits what we parse
+  maxBodyValues: 300_000, // refuses JSON above about 2 MB
   atomic: false, // handlers keep their own commits
   routes: { 'POST /orders': { atomic: true } }, // this one commits with its key
 }));

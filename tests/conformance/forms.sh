@@ -22,7 +22,7 @@ fill_in() { # FRAMEWORK COMMAND...
 }
 fill_in Django gunicorn --bind 127.0.0.1:0 --threads 8 site_django:app
 choose_service flask
-form=$(tests/support/manual.py example django-form | sed 's/{% csrf_token %}//; s/request.idempotency_field/idempotency_field()/')
+form=$(tests/support/manual.py example django-form | sed 's/{% csrf_token %}//; s/{% load pg_idempotency %}//; s/{% idempotency_field %}/{{ idempotency_field() }}/')
 fill_in Flask env FORM="$form" "${service[@]}"
 choose_service express
 form=$(tests/support/manual.py example node-form | sed '/^import /d')

@@ -19,7 +19,7 @@ from django.core.files.uploadhandler import MemoryFileUploadHandler
 from django.db import connection
 from django.http import Http404, HttpRequest, HttpResponse
 from django.shortcuts import redirect as django_redirect
-from django.template import engines
+from django.template import Library, engines
 from django.test import Client, override_settings
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
@@ -287,3 +287,33 @@ def test_django_click_that_another_one_has_ended() -> None:
     for size in 10, 3_000_000:
         options = {**encoded({"file": "x" * size}, MULTIPART), "wsgi.input": Ended()}
         assert Client().post("/ignore", **options).content == b"ignored"
+
+
+register = Library()
+
+
+@register.inclusion_tag("form.html")
+def order_button() -> dict[str, object]:
+    return {}
+
+
+@pytest.mark.parametrize(
+    "page",
+    ['{% include "form.html" %}', '{% include "form.html" only %}', "{% order_button %}"],
+    ids=["include", "include only", "inclusion tag"],
+)
+def test_double_click_on_the_form_of_the_readme_writes_once(page: str) -> None:
+    readme = {"INSTALLED_APPS": [], "MIDDLEWARE": []}
+    exec(manual.example("django-settings"), readme)
+    loader = "django.template.loaders.locmem.Loader", {"form.html": manual.example("django-form")}
+    templates = {
+        "BACKEND": "django.template.backends.django.DjangoTemplates",
+        "OPTIONS": {"builtins": [__name__], "loaders": [loader]},
+    }
+    with override_settings(INSTALLED_APPS=readme["INSTALLED_APPS"], TEMPLATES=[templates]):
+        forms_of_page = engines["django"].from_string(page * 2).render()
+
+    first, second = keys_in(Response(200, "text/html", forms_of_page))
+    for key in (first, first, second):
+        assert send_to_django({FIELD: key, "sku": "A-1"}).status == 302
+    assert records() == ["A-1", "A-1"]

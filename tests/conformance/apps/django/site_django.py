@@ -34,7 +34,8 @@ settings.configure(
                     "django.template.context_processors.request",
                     "django.contrib.auth.context_processors.auth",
                     "django.contrib.messages.context_processors.messages",
-                ]
+                ],
+                "libraries": {"pg_idempotency": "pg_idempotency.templatetags.pg_idempotency"},
             },
         }
     ],
