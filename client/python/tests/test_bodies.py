@@ -432,3 +432,19 @@ def test_stream_can_refill_its_buffer(service):
 
     service.handle(lambda context: Response(200, {"Content-Type": BINARY}, Refilled()))
     assert service.post().text == "aabbcc"
+
+
+@pytest.mark.parametrize("media_type", [JSON, URLENCODED])
+@pytest.mark.parametrize(
+    "server_kind, length", [("django", 2000), ("django-asgi", 2000), ("django-asgi", None)]
+)
+def test_limit_of_django_is_logged_once_with_its_setting(shop, caplog, media_type, length):
+    shop.handle(lambda context: None)
+    request = shop, new_key(), media_type, [b"1" * 2000], length
+    with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=1000):
+        assert [send(*request).status for _ in range(2)] == [413, 413]
+    (line,) = [record.getMessage() for record in caplog.records if record.name == "pg_idempotency"]
+    assert "raise the setting DATA_UPLOAD_MAX_MEMORY_SIZE" in line
+
+    with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=2000):
+        assert send(*request).status == 201
