@@ -20,7 +20,8 @@ func coverParsedForm(r *http.Request, covered io.Writer) error {
 		return coverParsedUpload(upload, covered)
 	}
 	if r.MultipartForm != nil || r.ContentLength > 0 && len(r.PostForm) == 0 {
-		return errors.New("earlier code has read the body; move that code behind AtMostOnce")
+		return errors.New("earlier code has read the body; let that code restore it with " +
+			"r.Body = io.NopCloser(bytes.NewReader(body)), or move that code behind AtMostOnce")
 	}
 	_, err := io.WriteString(covered, r.PostForm.Encode())
 	return err

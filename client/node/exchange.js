@@ -69,8 +69,9 @@ const NO_USER =
   'Authenticate before this package runs, or set the option guest.';
 const PARTIAL_BODY =
   'got a body of which this package saw only a part, so a retry with another file can get a ' +
-  'replay, and that file is lost. Before this package runs, put the bytes of the body into ' +
-  'req.rawBody, or list the files in req.files as [{ fieldname, originalname, path }].';
+  'replay, and that file is lost. Run this package before a streaming parser, such as skipper. ' +
+  'With another parser, put the bytes of the body into req.rawBody before this package runs, or ' +
+  'list the files in req.files as [{ fieldname, originalname, path }].';
 const OTHER_HEADER =
   'got the header X-Idempotency-Key, which has no effect. Send Idempotency-Key, or set the ' +
   'option header.';

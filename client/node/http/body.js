@@ -25,9 +25,10 @@ const { coveredStream, isLarge, largeUploadOf } = require('./upload.js');
 /** @typedef {import('./messages.js').Request} Request */
 
 const BODY_IS_GONE =
-  'the body of this request is not available. Parse it before this package runs, or keep its ' +
-  'bytes in req.rawBody. If your parser keeps its result elsewhere, put the fields into ' +
-  'req.body, and list the files in req.files as [{ fieldname, originalname, path }].';
+  'the body of this request is not available, because earlier code has read from it. Run this ' +
+  'package before a streaming parser, such as skipper or graphql-upload. If that code reads the ' +
+  'whole body, keep its bytes in req.rawBody, or put the fields into req.body and list the files ' +
+  'in req.files as [{ fieldname, originalname, path }].';
 const DECODERS = new Map([
   ['gzip', promisify(gunzip)],
   ['x-gzip', promisify(gunzip)],

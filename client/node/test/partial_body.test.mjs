@@ -68,7 +68,7 @@ for (const [kind, [start, init]] of Object.entries(HIDDEN)) {
     for (let count = 0; count < 2; count++) assert.equal(await post(request, path, init()), '201');
     const warnings = await logged(path);
     assert.equal(warnings.length, 1);
-    assert.match(warnings[0], /only a part.*req\.rawBody.*req\.files/);
+    assert.match(warnings[0], /only a part.*before a streaming parser.*req\.rawBody.*req\.files/);
   });
 }
 

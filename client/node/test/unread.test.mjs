@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readdirSync, readlinkSync } from 'node:fs';
+import { PassThrough } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -125,4 +126,57 @@ test('a body that a middleware has read and not kept is refused', async () => {
   const response = await send(newKey());
   assert.equal(response.status, 415);
   assert.match(response.json.error, /rawBody/);
+});
+
+test('with the bytes in req.rawBody, as the error says, another body is refused', async () => {
+  const keepBytes = async (req, res, next) => {
+    req.rawBody = await buffer(req);
+    next();
+  };
+  const protection = protect(newPool(), { principal: () => principal, onEvent() {} });
+  const request = await listen(express().use(keepBytes, protection, (req, res) => res.json({})));
+  const headers = { 'Idempotency-Key': newKey() };
+  const send = (body) => request({ method: 'POST', headers, body }, '/');
+
+  assert.equal((await send('a')).status, 200);
+  assert.equal((await send('a')).headers.get('idempotent-replay'), 'true');
+  assert.equal((await send('b')).status, 422);
+});
+
+/** Like skipper and graphql-upload, it calls next() while the body is still arriving. */
+function streamingParser(req, res, next) {
+  req.upload = req.pipe(new PassThrough());
+  req.once('data', () => next());
+}
+
+test('an upload behind a streaming parser works after following the error', async () => {
+  const name = randomUUID();
+  const pool = newPool();
+  const protection = protect(pool, { principal: () => principal, onEvent() {}, atomic: false });
+  const save = async (req, res) => {
+    const isComplete = (await buffer(req.upload)).length === Number(req.get('Content-Length'));
+    await insert(pool, name);
+    res.status(201).json({ isComplete });
+  };
+  const request = await listen(
+    express()
+      .post('/behind', streamingParser, protection, save)
+      .post('/before', protection, streamingParser, save)
+      .use((error, req, res, next) => {
+        req.unpipe().resume();
+        res.status(error.status).send(error.message);
+      }),
+  );
+  const headers = { 'Idempotency-Key': newKey() };
+  const send = (path, letter) =>
+    request({ method: 'POST', headers, body: upload(letter.repeat(1_000_000)) }, path);
+
+  const refusal = await send('/behind', 'a');
+  assert.equal(refusal.status, 415);
+  assert.match(await refusal.text(), /Run this package before a streaming parser/);
+
+  assert.deepEqual(await (await send('/before', 'a')).json(), { isComplete: true });
+  assert.equal((await send('/before', 'a')).headers.get('idempotent-replay'), 'true');
+  assert.equal((await send('/before', 'b')).status, 422);
+  assert.equal(await effects(name), 1);
 });

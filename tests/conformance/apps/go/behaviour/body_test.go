@@ -3,6 +3,7 @@
 package behaviour
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -114,7 +115,22 @@ func TestBodyThatEarlierCodeHasReadIsRefused(t *testing.T) {
 		refusal := s.post("/", s.key, body, "Content-Type", contentType)
 		s.expectProblem(refusal, 500, "internal_error")
 	}
-	expect(t, "lines", len(s.log.with("has read the body")), 2)
+	expect(t, "lines", len(s.log.with("r.Body = io.NopCloser(bytes.NewReader(body))")), 2)
+}
+
+func TestBodyThatEarlierCodeHasRestoredIsProtected(t *testing.T) {
+	s := newShop(t, idempotency.Options{})
+	wrapped := s.once.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Write(must(io.ReadAll(r.Body)))
+	}))
+	s.serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body := must(io.ReadAll(r.Body))
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		wrapped.ServeHTTP(w, r)
+	}))
+	expect(t, "body that the handler read", s.post("/", s.key, "a").body, "a")
+	expect(t, "the retry is a replay", s.post("/", s.key, "a").isReplay, true)
+	s.expectProblem(s.post("/", s.key, "b"), 422, "idempotency_key_reuse")
 }
 
 func TestChunkedBodyThatEarlierCodeHasReadIsLoggedOnce(t *testing.T) {
