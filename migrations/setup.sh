@@ -80,15 +80,16 @@ SQL
 
 # The end of step 5. Warnings are only printed, because they may need a decision.
 run_doctor() { # OPTION...
-  local options=(--conninfo "$conninfo" "$@") report status=0
+  local options=(--conninfo "$conninfo" "$@") host port report status=0
   if ! command -v idempotency-doctor >/dev/null; then
     echo 'idempotency-doctor is not installed, so nothing else was checked'
     return
   fi
   is_superuser || options+=(--skip multixacts) # that check reads the server's files
   # Debian's psql chooses a cluster by itself, and the doctor does not.
-  report=$(PGHOST=$(sql --command '\echo :HOST') PGPORT=$(sql --command '\echo :PORT') \
-    idempotency-doctor "${options[@]}") || status=$?
+  host=$(sql --command '\echo :HOST')
+  port=$(sql --command '\echo :PORT')
+  report=$(PGHOST=$host PGPORT=$port idempotency-doctor "${options[@]}") || status=$?
   sed '/^ok /d; s/^/doctor: /' <<<"$report"
   [ "$status" != 2 ] || unfinished 'the doctor has a critical finding. Correct it, and run this command again.'
 }

@@ -5,6 +5,7 @@ These tests schedule no job. setup_job_test.py has those that do.
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -241,6 +242,15 @@ def test_pg_cron_that_is_not_loaded_is_left_to_the_operator(shop: Shop) -> None:
     said = shop.shell(SUPERUSER, SETUP, status=3)
     assert "pg_cron is not loaded" in said and "setup.md#delete-expired-keys" in said
     assert request(shop) == "started"
+
+
+def test_doctor_examines_the_server_that_psql_has_chosen(shop: Shop) -> None:
+    """Debian's psql chooses a cluster by itself, unless PGHOST is set."""
+    server = f"PGHOST={shop.server.folder} PGPORT={shop.server.port}"
+    shop.write("psql", f'#!/bin/sh\n[ -z "$PGHOST" ] && {server} exec {shutil.which("psql")} "$@"')
+    (shop.folder / "psql").chmod(0o755)
+    command = NO_JOB.replace("sudo -u postgres", "unset PGHOST PGPORT; PATH=$PWD:$PATH")
+    assert "doctor: ok" in shop.shell(SUPERUSER, command)
 
 
 def test_critical_finding_of_the_doctor_fails_the_command(shop: Shop) -> None:
