@@ -212,7 +212,7 @@ END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release_case IS
 'Calls `idempotency_release` if the key is still the open case with this `created_at`, and returns '
-'whether it did. So it is safe to repeat. Example: see docs/production.md.';
+'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
 
 CREATE FUNCTION @extschema@.idempotency_resolve_case(
   principal_id uuid, key uuid, created_at timestamptz, status integer, body jsonb DEFAULT NULL,
@@ -229,7 +229,7 @@ END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_resolve_case IS
 'Calls `idempotency_resolve` if the key is still the open case with this `created_at`, and returns '
-'whether it did. So it is safe to repeat. Example: see docs/production.md.';
+'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
 
 CREATE FUNCTION @extschema@.idempotency_reopen_case(
   principal_id uuid, key uuid, created_at timestamptz)
@@ -280,7 +280,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_reopen_case IS
 'Takes back a wrong resolve, so that you can settle the case again. Returns false for a key that '
-'no operator has resolved. Example: see docs/production.md.';
+'no operator has resolved. Example: see client/docs/production.md.';
 
 -- It is safe to let every role call these functions, because they run with the caller's privileges,
 -- so the caller still needs access to idempotency_keys.

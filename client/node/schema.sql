@@ -68,7 +68,7 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '1.11';
-SET LOCAL idempotency_migrate.portable_hash = '1c84148934b3ad53707d2e437281c690871c437f58f2098e3386f9f2cd07aab2';
+SET LOCAL idempotency_migrate.portable_hash = '8972a7c8651933a4123e7f6e0469daf9575a5bc55b255c79bda6714be5d56cf1';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- idempotency_install() and its steps: the tables, the roles and their privileges. Both
 -- installations have these functions. The tables are not members of the extension, so that dumps
@@ -6948,7 +6948,7 @@ END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release_case IS
 'Calls `idempotency_release` if the key is still the open case with this `created_at`, and returns '
-'whether it did. So it is safe to repeat. Example: see docs/production.md.';
+'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_resolve_case(
   principal_id uuid, key uuid, created_at timestamptz, status integer, body jsonb DEFAULT NULL,
@@ -6965,7 +6965,7 @@ END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_resolve_case IS
 'Calls `idempotency_resolve` if the key is still the open case with this `created_at`, and returns '
-'whether it did. So it is safe to repeat. Example: see docs/production.md.';
+'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_reopen_case(
   principal_id uuid, key uuid, created_at timestamptz)
@@ -7016,7 +7016,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_reopen_case IS
 'Takes back a wrong resolve, so that you can settle the case again. Returns false for a key that '
-'no operator has resolved. Example: see docs/production.md.';
+'no operator has resolved. Example: see client/docs/production.md.';
 
 -- It is safe to let every role call these functions, because they run with the caller's privileges,
 -- so the caller still needs access to idempotency_keys.
