@@ -31,6 +31,9 @@ MORE_WORK = b"""
     SELECT open(9001), close('{"status": 201, "headers": {"ETag": "a"}}', '[1e100]');
     SELECT start(9002), finish(9002), start(9002), refuse(9003, 400);
     SELECT open(9004, '{"action": "POST /w9"}'), close('{"status": 201}', '{}');
+    SELECT open(9005), close(
+      '{"status": 201, "headers": {"Content-Type": "application/json", "Vary": "Accept"}}',
+      convert_to('[' || repeat('1, ', 100) || '1]', 'UTF8'));
     SELECT idempotency_remove_secrets(text 'POST /*');
     CALL idempotency_cleanup();"""
 # A call in a routine's source, up to the first character that format() or quoting may change.
