@@ -1,0 +1,86 @@
+// How the callers of a Pool wait: in order for a connection, and with which lock_timeout for a lock.
+// Run by tests/integration/run.sh.
+#include <libpq-fe.h>
+
+#include <future>
+
+#include "pool_fixture.hpp"
+#include "proxy.hpp"
+
+using OwnLockTimeout = PoolTest;
+using WaitingCaller = PoolTest;
+
+TEST_F(OwnLockTimeout, IsReplacedUnlessThePoolIsToldToKeepIt) {
+    const std::string of_role = limited_conninfo(-1);
+    database.value("ALTER ROLE limited_" + database.name() + " SET lock_timeout = '7s'");
+    Proxy pooler(of_role);
+    pooler.hide_process_ids();
+    const auto in_transaction = [](const std::string& conninfo, idempotency::PoolOptions chosen) {
+        std::string seen;
+        Pool(conninfo, 1, chosen).run([&](Transaction& transaction) {
+            seen = transaction.execute("SHOW lock_timeout")[0][0].text();
+        });
+        return seen;
+    };
+    const auto keep = idempotency::PoolOptions::keep_lock_timeout;
+    const std::pair<std::string, std::string> settings[] = {
+        {of_role, "7s"},
+        {of_role + " options=-clock_timeout=8s", "8s"},
+        {pooler.conninfo(), "7s"},
+    };
+    for (const auto& [conninfo, own] : settings) {
+        SCOPED_TRACE(conninfo);
+        for (const bool is_declared : {false, true}) {
+            EXPECT_EQ(in_transaction(conninfo, {.transaction_pooler = is_declared}), "5s");
+            EXPECT_EQ(in_transaction(conninfo, {.lock_timeout = {}, .transaction_pooler = is_declared}), "0");
+            EXPECT_EQ(in_transaction(conninfo, {.lock_timeout = keep, .transaction_pooler = is_declared}), own);
+        }
+    }
+}
+
+// Each caller starts a login, which shows us that it waits. Those logins stall, so all share the first connection.
+TEST_F(WaitingCaller, IsServedInOrderAlthoughItsLoginIsSlow) {
+    Pool shared(database.conninfo() + " connect_timeout=300", 8, {.acquire_timeout = std::chrono::minutes(1)});
+    std::vector<int> served;
+    const auto borrow = [&](int caller) {
+        const Loan loan(shared);
+        served.push_back(caller);
+    };
+    std::vector<std::future<void>> callers;
+    std::optional<Loan> busy(std::in_place, shared);
+    pool.run([&](Transaction& blocker) {
+        stall_logins(blocker);
+        const std::string stalled =
+            "SELECT count(*) FROM pg_locks WHERE relation = 'pg_db_role_setting'::regclass AND NOT granted";
+        for (int caller = 1; caller <= 4; ++caller) {
+            callers.push_back(std::async(std::launch::async, borrow, caller));
+            while (blocker.execute(stalled)[0][0].as<int>() < caller) {
+                ASSERT_EQ(callers.back().wait_for(instant), std::future_status::timeout);
+            }
+        }
+        busy.reset();
+        borrow(5);
+        callers.clear();  // waits for them
+    });
+    EXPECT_THAT(served, ::testing::ElementsAre(1, 2, 3, 4, 5));
+}
+
+TEST_F(WaitingCaller, PassesACallerWhoseWriteCheckGetsNoReply) {
+    std::optional<Proxy> proxy(std::in_place, database.conninfo());
+    Pool shared(proxy->conninfo(), 2, {.acquire_timeout = std::chrono::hours(1)});
+    std::optional<Loan> silent(std::in_place, shared);
+    PQclear(PQexec(silent->connection, "SET TRANSACTION READ ONLY; DELETE FROM effects"));
+    proxy->stall_open_connections();
+    const std::string healthy = backend_of(shared);
+    silent.reset();  // the first caller gets this connection, and checks it because of the refused write
+
+    std::promise<std::string> served;
+    const auto borrow = [&] { served.set_value(backend_of(shared)); };
+    const std::future<void> callers[] = {std::async(std::launch::async, borrow),
+                                         std::async(std::launch::async, borrow)};
+    std::future<std::string> backend = served.get_future();
+    const bool is_served = backend.wait_for(std::chrono::minutes(1)) == std::future_status::ready;
+    proxy.reset();  // ends the check
+    ASSERT_TRUE(is_served);
+    EXPECT_EQ(backend.get(), healthy);
+}
