@@ -233,3 +233,20 @@ test_that '1.10: max_body_values in Python' env PGDATABASE=bodies PYTHONPATH=cli
   PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
 test_that '1.10: max_body_values in the gem' env --chdir "$work/rails" PGDATABASE=bodies \
   RUBYLIB="$PWD/client/ruby/lib" ruby "$added/options.rb"
+
+# Version 1.11 added the command setup, the clock of a Stage, and a template tag for Django.
+added=$PWD/tests/released/1.11
+new_installation clock extension
+clock() {
+  compile_with_a_driver "$added/stage.cpp" "$work/clock" idempotency &&
+    PGDATABASE=clock "$work/clock"
+}
+test_that '1.11: the clock and keep_lock_timeout in C++' clock
+test_that '1.11: the template tag for Django' env PYTHONPATH=client/python \
+  PYTHONDONTWRITEBYTECODE=1 /usr/bin/python3 "$added/options.py"
+# setup refuses a server on which the services could read the responses in other databases.
+tests/support/cluster.sh stop "$cluster"
+start_server -c fsync=on
+sql postgres 'CREATE DATABASE production' 'CREATE ROLE web LOGIN' 'CREATE ROLE jobs LOGIN'
+ln -s migrate "$work/shell/migrations/pg_idempotency"
+run_commands "$added/commands"
