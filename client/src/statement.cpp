@@ -200,11 +200,6 @@ bool is_about(const http::Request& request, const Error& error) {
     if (error.sqlstate() == "22P05" || (error.sqlstate() == "22021" && !is_text(request.body))) {
         return true;
     }
-    // JSON of another shape gets this error, but so do mistakes in the statement. So we blame only a body that is no
-    // object, such as [1].
-    if (error.sqlstate() == "22023") {
-        return !nlohmann::json::parse(request.body, nullptr, false).is_object();
-    }
     // The errors for a text that is too long, or not a valid value of its type. All other errors of class 22, such as a
     // division by zero, come from a calculation.
     constexpr std::array<std::string_view, 6> unreadable{"22001", "22003", "22007", "22008", "22021", "22P02"};

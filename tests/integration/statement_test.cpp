@@ -108,16 +108,17 @@ TEST_F(Statement, BlamesTheRequestOnlyForItsOwnValues) {
     EXPECT_EQ(database.value("SELECT count(*) FROM idempotency_keys"), "0") << "they can all be corrected";
 }
 
-TEST_F(Statement, RefusesABodyOfAnotherShapeOrEncoding) {
+TEST_F(Statement, RefusesABodyInAnotherEncoding) {
     const auto status_of = [&](const std::string& source, const std::string& sent) {
         operation.statement = "SELECT 200 AS status, to_json(count(*)) AS body FROM request, " + source;
         return StageTest::send(request(new_key(), sent), {}).status;
     };
-    for (const char* sent : {"[1]", "1", "{\"sku\":\"caf\xe9\"}"}) {
-        EXPECT_EQ(status_of("json_populate_record(NULL::parcels, body)", sent), 400) << sent;
-    }
+    EXPECT_EQ(status_of("json_populate_record(NULL::parcels, body)", "{\"sku\":\"caf\xe9\"}"), 400);
     EXPECT_EQ(status_of("convert_to(body ->> 'sku', 'LATIN1')", R"({"sku":"\u20ac"})"), 400);
-    EXPECT_EQ(status_of("json_build_object('a', 1, 'b')", "{}"), 500) << "the statement is wrong, not the request";
+    // Here the statement is wrong, not the request.
+    for (const char* sent : {"{}", "", R"([{"sku":"A"}])"}) {
+        EXPECT_EQ(status_of("date_trunc('fortnight', now())", sent), 500) << sent;
+    }
 }
 
 TEST_F(Statement, OfARetryMayFailBecauseOfTheFirstOne) {
