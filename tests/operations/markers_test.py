@@ -192,10 +192,16 @@ def test_a_number_of_the_installation_is_refused(application: Application) -> No
     assert application.ran() == []
 
 
-def test_our_optional_migration_may_follow_one_with_its_number(tmp_path: Path) -> None:
+@pytest.mark.parametrize("name", ["00004_orders.sql", "00004_products.sql"])
+def test_our_optional_migration_may_share_a_number(tmp_path: Path, name: str) -> None:
     with running_cluster() as cluster:
         application = Application(tmp_path, cluster.conninfo)
         copy_our_migrations(application.folder)
-        application.write("-- +goose Up", UP, "-- +goose Down", DOWN, number=4)
+        lines = ["-- +goose Up", UP, "-- +goose Down", DOWN]
+        (application.folder / name).write_text("\n".join(lines))
+        application.migrate("lock").check_returncode()
         assert "applied 00004_partitioned_keys.sql" in application.migrate("up").stdout
         assert application.ran() == ["up"]
+
+        application.migrate("down").check_returncode()
+        assert application.migrate("status").stdout.count("pending") == 1
