@@ -71,10 +71,17 @@ add_dependencies(crash_tests orders_server)
 
 # make check-pool_exit
 add_executable(short_job faults/short_job.cpp)
-target_link_libraries(short_job PRIVATE idempotency OpenSSL::Crypto Threads::Threads)
+target_link_libraries(short_job PRIVATE idempotency Threads::Threads)
 add_executable(unfinished_job faults/unfinished_job.cpp)
 target_link_libraries(unfinished_job PRIVATE idempotency Threads::Threads)
 add_dependencies(short_job unfinished_job)
+add_library(plugin MODULE EXCLUDE_FROM_ALL faults/plugin.cpp)
+target_link_libraries(plugin PRIVATE idempotency -l:libcrypto.a)
+# An exported inline variable of the standard library would keep the plugin loaded.
+target_link_options(plugin PRIVATE LINKER:--exclude-libs,ALL)
+add_executable(plugin_host EXCLUDE_FROM_ALL faults/plugin_host.cpp)
+target_link_libraries(plugin_host PRIVATE ${CMAKE_DL_LIBS} Threads::Threads)
+add_dependencies(plugin_host plugin)
 
 # make check-anomalies
 add_test_program(extension_anomalies EXCLUDE_FROM_ALL faults/anomalies/extension_scripts.cpp faults/anomalies/extension_test.cpp)

@@ -15,6 +15,8 @@ from stock_server import free_port
 
 JOB = Path(__file__).resolve().parents[2] / os.getenv("BUILD", "build") / "tests/short_job"
 UNFINISHED_JOB = JOB.with_name("unfinished_job")
+PLUGIN_HOST = JOB.with_name("plugin_host")
+PLUGIN = JOB.with_name("libplugin.so")
 EXITS = int(os.getenv("EXITS", "10"))
 OVERWRITE_FREED_MEMORY = "glibc.malloc.perturb=165:glibc.malloc.tcache_count=0"
 WITH_LEGACY_PROVIDER = """
@@ -110,3 +112,7 @@ def test_signal_handler_can_exit_while_its_thread_borrows(conninfo: str) -> None
             assert job.stdout and job.stdout.readline() == "connected\n"
             job.terminate()
             assert job.wait(DEADLINE) == 0
+
+
+def test_host_outlives_a_plugin_with_its_own_openssl(conninfo: str) -> None:
+    subprocess.run([PLUGIN_HOST, PLUGIN, conninfo], timeout=DEADLINE, check=True)

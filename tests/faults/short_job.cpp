@@ -1,8 +1,6 @@
 // A job that joins its own threads and ends, perhaps while its Pool is still logging in. Run by pool_exit_test.py.
 //
 //     short_job CONNINFO local|global|exit burst|deadline
-#include <openssl/crypto.h>
-
 #include <cstdlib>
 #include <idempotency/pool.hpp>
 #include <optional>
@@ -35,9 +33,6 @@ int main(int count, char** words) {
     const std::vector<std::string> arguments(words + 1, words + count);
     const std::string& owner = arguments.at(1);
     const bool is_burst = arguments.at(2) == "burst";
-
-    // As in a program that uses OpenSSL before its Pool does, exit() will tear OpenSSL down.
-    OPENSSL_init_crypto(OPENSSL_INIT_LOAD_CRYPTO_STRINGS, nullptr);
 
     std::optional<Pool> local_pool;
     std::optional<Pool>& place = owner == "global" ? global_pool : local_pool;

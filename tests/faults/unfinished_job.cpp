@@ -47,11 +47,6 @@ void hold_connection(Pool& pool) {
     pg_conn* const connection = pool.acquire();
     workers.ready.count_down();
     workers.pool_is_destroyed.wait();
-    {
-        Transaction transaction = Transaction::begin(connection);  // needs OpenSSL, also to name prepared statements
-        transaction.execute("SELECT 1");
-        transaction.commit();
-    }
     pool.release(connection);
 }
 
