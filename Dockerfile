@@ -15,7 +15,7 @@ RUN apt-get update && \
 # Adds pg_cron, pg_idempotency and the doctor. It installs nothing into a database, so a restore finds an empty one.
 FROM extension AS production
 COPY . /tmp/source
-RUN tools='cmake g++ libcli11-dev libpq-dev libssl-dev libyaml-cpp-dev make nlohmann-json3-dev' && \
+RUN tools='cmake g++ libcli11-dev libpq-dev libssl-dev libyaml-cpp-dev make nlohmann-json3-dev pkg-config' && \
     apt-get update && \
     apt-get install -y --no-install-recommends postgresql-$PG_MAJOR-cron $tools && \
     cmake -S /tmp/source/client -B /tmp/source/build -DCMAKE_INSTALL_PREFIX=/usr -DCMAKE_BUILD_TYPE=None -DCMAKE_UNITY_BUILD=ON && \
