@@ -2,13 +2,45 @@
 // Run by tests/integration/run.sh.
 #include <libpq-fe.h>
 
+#include <functional>
 #include <future>
 
 #include "pool_fixture.hpp"
 #include "proxy.hpp"
 
 using OwnLockTimeout = PoolTest;
-using WaitingCaller = PoolTest;
+
+class WaitingCaller : public PoolTest {
+protected:
+    using Clock = std::chrono::steady_clock;
+
+    void borrow(int caller) {
+        const Loan loan(roomy, Clock::now() + std::chrono::hours(1));
+        served.push_back(caller);
+    }
+
+    /// Each caller starts a login, which shows us that it waits. Those logins stall, so all share the connection that
+    /// `give_back` returns to the pool.
+    void with_four_waiting(const std::function<void()>& give_back) {
+        std::vector<std::future<void>> callers;
+        pool.run([&](Transaction& blocker) {
+            stall_logins(blocker);
+            const std::string stalled =
+                "SELECT count(*) FROM pg_locks WHERE relation = 'pg_db_role_setting'::regclass AND NOT granted";
+            for (int caller = 1; caller <= 4; ++caller) {
+                callers.push_back(std::async(std::launch::async, [this, caller] { borrow(caller); }));
+                while (blocker.execute(stalled)[0][0].as<int>() < caller) {
+                    ASSERT_EQ(callers.back().wait_for(instant), std::future_status::timeout);
+                }
+            }
+            give_back();
+            callers.clear();  // waits for them
+        });
+    }
+
+    Pool roomy{database.conninfo() + " connect_timeout=300", 8, {.acquire_timeout = std::chrono::minutes(1)}};
+    std::vector<int> served;
+};
 
 TEST_F(OwnLockTimeout, IsReplacedUnlessThePoolIsToldToKeepIt) {
     const std::string of_role = limited_conninfo(-1);
@@ -38,31 +70,29 @@ TEST_F(OwnLockTimeout, IsReplacedUnlessThePoolIsToldToKeepIt) {
     }
 }
 
-// Each caller starts a login, which shows us that it waits. Those logins stall, so all share the first connection.
 TEST_F(WaitingCaller, IsServedInOrderAlthoughItsLoginIsSlow) {
-    Pool shared(database.conninfo() + " connect_timeout=300", 8, {.acquire_timeout = std::chrono::minutes(1)});
-    std::vector<int> served;
-    const auto borrow = [&](int caller) {
-        const Loan loan(shared);
-        served.push_back(caller);
-    };
-    std::vector<std::future<void>> callers;
-    std::optional<Loan> busy(std::in_place, shared);
-    pool.run([&](Transaction& blocker) {
-        stall_logins(blocker);
-        const std::string stalled =
-            "SELECT count(*) FROM pg_locks WHERE relation = 'pg_db_role_setting'::regclass AND NOT granted";
-        for (int caller = 1; caller <= 4; ++caller) {
-            callers.push_back(std::async(std::launch::async, borrow, caller));
-            while (blocker.execute(stalled)[0][0].as<int>() < caller) {
-                ASSERT_EQ(callers.back().wait_for(instant), std::future_status::timeout);
-            }
-        }
+    std::optional<Loan> busy(std::in_place, roomy);
+    with_four_waiting([&] {
         busy.reset();
         borrow(5);
-        callers.clear();  // waits for them
     });
     EXPECT_THAT(served, ::testing::ElementsAre(1, 2, 3, 4, 5));
+}
+
+TEST_F(WaitingCaller, WithTheMostTimeLeftGoesFirstAfterAMissedDeadline) {
+    std::optional<Loan> busy(std::in_place, roomy);
+    std::optional<Loan> late(std::in_place, roomy);
+    with_four_waiting([&] {
+        // On a slow machine, the deadline can pass before the statement is sent.
+        while (PQpipelineStatus(late->connection) == PQ_PIPELINE_OFF) {
+            const auto deadline = Clock::now() + std::chrono::milliseconds(50);
+            EXPECT_THROW(Transaction::begin(late->connection, deadline).execute("SELECT pg_sleep(60)"),
+                         idempotency::Error);
+        }
+        late.reset();
+        busy.reset();
+    });
+    EXPECT_THAT(served, ::testing::ElementsAre(4, 3, 2, 1));
 }
 
 TEST_F(WaitingCaller, PassesACallerWhoseWriteCheckGetsNoReply) {
@@ -74,11 +104,10 @@ TEST_F(WaitingCaller, PassesACallerWhoseWriteCheckGetsNoReply) {
     const std::string healthy = backend_of(shared);
     silent.reset();  // the first caller gets this connection, and checks it because of the refused write
 
-    std::promise<std::string> served;
-    const auto borrow = [&] { served.set_value(backend_of(shared)); };
-    const std::future<void> callers[] = {std::async(std::launch::async, borrow),
-                                         std::async(std::launch::async, borrow)};
-    std::future<std::string> backend = served.get_future();
+    std::promise<std::string> first;
+    const auto ask = [&] { first.set_value(backend_of(shared)); };
+    const std::future<void> callers[] = {std::async(std::launch::async, ask), std::async(std::launch::async, ask)};
+    std::future<std::string> backend = first.get_future();
     const bool is_served = backend.wait_for(std::chrono::minutes(1)) == std::future_status::ready;
     proxy.reset();  // ends the check
     ASSERT_TRUE(is_served);
