@@ -55,7 +55,8 @@ BEGIN
     IF job.jobid IS NULL AND existing IS NOT NULL AND cleaner <> CURRENT_USER THEN
       RAISE insufficient_privilege USING
         MESSAGE = format('the role %s may have a job already, which you cannot see', existing),
-        HINT = 'An administrator can look into cron.job. If the job is there, pass --no-job.';
+        HINT = 'An administrator can look into cron.job. If the job is there, pass --no-job. '
+          'Otherwise, let them schedule it: see docs/operating.md#by-hand.';
     END IF;
     RETURN;
   END IF;

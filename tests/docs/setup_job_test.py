@@ -208,6 +208,17 @@ def owner_adds_no_job_beside_one_that_it_cannot_see(shop: Shop) -> None:
 
 
 @scenario
+def owner_learns_how_another_role_gets_its_lost_job_back(shop: Shop) -> None:
+    shop.create_roles()
+    shop.shell(SUPERUSER, example("setup-sql-only") + example("setup-cron"))
+    admin(shop, example("cron-managed") + "DELETE FROM cron.job")  # as on a new server
+    on_server(shop, "rm .pgpass")
+    assert "docs/operating.md#by-hand" in shop.shell(SUPERUSER, AS_OWNER, status=3)
+    shop.shell(SUPERUSER, example("setup-cron"))
+    assert jobs(shop) == "*/5 * * * *|shop_cleaner"
+
+
+@scenario
 def unusual_names_and_the_owners_settings_work(shop: Shop) -> None:
     name = '"Shop: a\\b"'
     settings = f"""
