@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Servers that run 1.10, 1.9, 1.8, 1.7, 1.6, 1.5, 1.4, 1.3, 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line
+# Servers that run 1.11, 1.10, 1.9, 1.8, 1.7, 1.6, 1.5, 1.4, 1.3, 1.2, 1.0 and a commit before it get this version: every stored key replays the same response, and requests go on. Prints a line
 # per claim. The old versions come from git, and are compiled.
 # from_source.sh COMMIT... starts only from these commits.
 . "$(dirname "$0")/lib.sh"
@@ -62,9 +62,9 @@ two_versions_serve_one_request() { # DATABASE
 replay="SELECT outcome, response_status FROM idempotency_begin($principal, '$(key 1)', 'orders.create', sha256('x'))"
 
 before_1_0=99940bd
-declare -A services_of=([695ce701]=1.8 [b812986f]=1.8 [d16cb637]=1.8 [f4cc8dc6]=1.7 [b7ec617f]=1.5 [d577f8f5]=1.5 [24e096da]=1.4 [2a03edb]=1.3 [19745f7]=1.2)
+declare -A services_of=([a5ab2e49]=1.8 [695ce701]=1.8 [b812986f]=1.8 [d16cb637]=1.8 [f4cc8dc6]=1.7 [b7ec617f]=1.5 [d577f8f5]=1.5 [24e096da]=1.4 [2a03edb]=1.3 [19745f7]=1.2)
 services_since() { [ -n "$services" ] && [ "${services#1.}" -ge "$1" ]; } # MINOR-VERSION
-[ $# != 0 ] || set -- 695ce701 b812986f d16cb637 f4cc8dc6 b7ec617f d577f8f5 24e096da 2a03edb 19745f7 66b7b13 $before_1_0
+[ $# != 0 ] || set -- a5ab2e49 695ce701 b812986f d16cb637 f4cc8dc6 b7ec617f d577f8f5 24e096da 2a03edb 19745f7 66b7b13 $before_1_0
 for commit in "$@"; do
   services=${services_of[$commit]:-}
   start_old_server "$commit"
