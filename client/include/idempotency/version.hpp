@@ -5,10 +5,10 @@
 
 #include "idempotency/core/export.hpp"
 
-#define IDEMPOTENCY_VERSION_MAJOR 1
-#define IDEMPOTENCY_VERSION_MINOR 11
+#define IDEMPOTENCY_VERSION_MAJOR 2
+#define IDEMPOTENCY_VERSION_MINOR 0
 #define IDEMPOTENCY_VERSION_PATCH 0
-#define IDEMPOTENCY_VERSION "1.11.0"
+#define IDEMPOTENCY_VERSION "2.0.0"
 
 namespace idempotency {
 

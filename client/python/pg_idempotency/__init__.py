@@ -12,7 +12,7 @@ from pg_idempotency.context import Idempotency, current
 from pg_idempotency.installation import install
 
 __all__ = ["Event", "Handler", "Idempotency", "current", "in_steps", "install", "observers"]
-__version__ = "1.11.0"
+__version__ = "2.0.0"
 
 
 class Event(NamedTuple):
