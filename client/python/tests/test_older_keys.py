@@ -11,7 +11,7 @@ from database import effects, sql
 from pg_idempotency.forms import FIELD
 from pg_idempotency.keys import principal_id
 
-ROWS = pathlib.Path(__file__).resolve().parents[3] / "tests/released/1.2/stored/rows.sql"
+ROWS = pathlib.Path(__file__).resolve().parents[3] / "tests/formats/2/rows.sql"
 FORM = "application/x-www-form-urlencoded"
 
 

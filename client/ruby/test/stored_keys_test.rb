@@ -2,7 +2,7 @@
 require_relative 'test_helper'
 
 class StoredKeysTest < RequestTest
-  ROWS = File.read(File.join(Server::ROOT, 'tests/released/1.2/stored/rows.sql'))
+  ROWS = File.read(File.join(Server::ROOT, 'tests/formats/2/rows.sql'))
   KEY = '01890a5d-ac96-7b7c-8f89-37c3d0a6c00'.freeze
 
   def setup

@@ -18,7 +18,7 @@ passes_in() { # RELEASE INSTALLATION
     { cat "$work/made" && exit 1; }
   mkdir "$folder/src"
   cp -rL --parents client/{docs,ruby} docs migrations sql tests/{conformance,support,vectors} \
-    tests/released/1.2/stored tests/released/*/client/node/schema.sql "$folder/src"
+    tests/formats/2 tests/released/*/client/node/schema.sql "$folder/src"
   install --directory --mode 1777 "$folder/socket"
   # A cancel goes to the socket under the name that it has for the server.
   mkdir --parents "$folder$folder"
