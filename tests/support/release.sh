@@ -1,0 +1,58 @@
+#!/usr/bin/env bash
+# Takes earlier releases from git, for the tests of updates. releases.txt has their commits.
+#
+#   release.sh versions                         prints the number of each release
+#   release.sh available                        tells by its exit status whether git has their commits
+#   release.sh unpack VERSION FOLDER [PATH...]  writes the files of a release into FOLDER
+#   release.sh portable VERSION                 prints a psql script with its SQL-only installation
+#   release.sh offer CLUSTER                    lets that server of cluster.sh create each version of the extension
+set -euo pipefail
+root=$(cd "$(dirname "$0")/../.." && pwd)
+releases=$root/tests/support/releases.txt
+
+usage() {
+  sed -n 's/^#   /usage: /p' "$0" >&2
+  exit 2
+}
+
+commit_of() { # VERSION
+  sed -n "s/^${1/./\\.} //p" "$releases" | grep . || { echo "there is no release $1" >&2 && return 2; }
+}
+
+unpack() { # VERSION FOLDER [PATH...]
+  local commit
+  commit=$(commit_of "$1")
+  mkdir -p "$2"
+  git -C "$root" archive "$commit" "${@:3}" | tar -xof - -C "$2"
+}
+
+portable() { # VERSION
+  local commit migration
+  commit=$(commit_of "$1")
+  case $1 in
+    1.0 | 1.2) # these have no schema.sql
+      for migration in 00001_principals 00002_idempotency_keys; do
+        git -C "$root" show "$commit:migrations/$migration.sql" | sed '/+goose Down/,$d'
+      done
+      git -C "$root" show "$commit:sql/portable.sql"
+      [ "$1" = 1.0 ] || git -C "$root" show "$commit":sql/portable_{http,fingerprint}.sql
+      ;;
+    *) git -C "$root" show "$commit:client/node/schema.sql" ;;
+  esac
+}
+
+# 1.11 has the scripts of all versions up to itself. They stay on a user's server too, because
+# make install removes nothing.
+offer() { # CLUSTER
+  git -C "$root" archive "$(commit_of 1.11):sql/released" '*.sql' |
+    tar -xof - -C "$1/root$("${PG_CONFIG:-pg_config}" --sharedir)/extension"
+}
+
+case ${1:-}:$# in
+  versions:1) cut -d ' ' -f 1 "$releases" ;;
+  available:1) [ -e "$root/.git" ] && cut -d ' ' -f 2 "$releases" | git -C "$root" rev-list --no-walk --stdin &>/dev/null ;;
+  unpack:[12]) usage ;;
+  unpack:*) unpack "${@:2}" ;;
+  portable:2 | offer:2) "$1" "$2" ;;
+  *) usage ;;
+esac
