@@ -19,7 +19,8 @@ from not_offered import rules_left_out
 from rules import FEATURES, FEATURES_ON_REQUEST, RULES
 from trial import Connection, Failure, Target, Trial
 
-PARTS = ["log", "opening", "guests", "requests", "closing", "transaction", "errors", "accidents"]
+PARTS = ["old_database", "log", "opening", "guests", "requests", "closing", "transaction"]
+PARTS += ["errors", "accidents"]
 PARTS += ["steps", "savepoints", "own_commits", "mark", "bookkeeping", "listed", "messages"]
 PARTS += ["prepared_session", "deleted_user", "key_format", "idle_timeout", "time_limits"]
 PARTS += ["thrown", "old_attempt", "slow_attempt", "lost_mark", "events", "lost_key", "native"]

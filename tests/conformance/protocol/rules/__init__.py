@@ -12,13 +12,13 @@ FEATURES = """catch causes command_tags correlation_id create_principal deadline
     failover form_keys guests has_effect hooks ignored_fields location log older_fingerprints
     one_transaction optional_key proxy queries required_key resource_id second_attempt secrets
     sessions slow_server steps tenant transactions ttl uploads watching""".split()
-# These came with version 1.4 or later. A service that was written before does not offer them.
+# These are tested only for a service that asks for them.
 FEATURES_ON_REQUEST = """added_ignored_fields body_limits bookkeeping early_connection
     early_transaction empty_keys empty_users events grants idle_timeout key_format late_users
     late_work logged_cases logged_cookies logged_users lost_keys lost_marks native own_commits
     placeholder_keys replay_cookies response_object roles side_work slow_attempts status_307
     status_408 temporary_statuses thrown_errors thrown_redirects thrown_values time_limits
-    transfer_encoding untyped_bodies""".split()
+    transfer_encoding untyped_bodies version_check""".split()
 FEATURES += FEATURES_ON_REQUEST
 
 
