@@ -16,7 +16,7 @@ void check_size(std::size_t bytes);
 void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response,
               std::optional<Datum> claim = std::nullopt);
 
-/// For a key whose row is gone. sql/deleted_principal.sql has the rule.
+/// For a key whose row is gone. sql/requests/deleted_principal.sql has the rule.
 /// @throws pg::ServerError IK003 unless its principal was deleted, and its retry is sure to get a 401
 void require_no_retry(const char* schema, const Uuid& principal_id, std::optional<Datum> claim);
 

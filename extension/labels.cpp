@@ -1,4 +1,4 @@
-// Calls the functions of sql/labels.sql. A label is a prefix of the column action, such as "(draft) ".
+// Calls the functions of sql/requests/labels.sql. A label is a prefix of the column action, such as "(draft) ".
 #include "labels.hpp"
 
 #include <cstring>
@@ -10,7 +10,7 @@ namespace {
 /// draft, so the limit is higher than any likely number of such requests.
 constexpr int tries_max = 100;
 
-/// Whether the database has the functions of sql/labels.sql, which came with version 1.4. Until ALTER EXTENSION has
+/// Whether the database has the functions of sql/requests/labels.sql, which came with version 1.4. Until ALTER EXTENSION has
 /// added them, no row has a label (a prefix such as "(draft) " in the column action). Needs a connection to SPI.
 bool has_functions() { return has_sql_of("1.4"); }
 

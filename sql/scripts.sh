@@ -7,11 +7,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 
-parts=(pg_idempotency stats schedule partitions shared install labels own_commits lost_mark
-  unknown_outcomes settle lookup stored_secrets bookkeeping cookies deferred drop_partitions erase
-  deleted_principal redirects end_attempt messages comments)
-
-install_script() { cat "${parts[@]/%/.sql}"; }
+install_script() { grep '\.sql$' order | grep -v ^portable/ | xargs cat; }
 
 # Prints each CREATE and COMMENT in one line, with a form feed in place of each line break. Such a
 # statement begins in the first column, and ends with a line that ends in a semicolon outside of $$.

@@ -68,11 +68,9 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '2.0';
-SET LOCAL idempotency_migrate.portable_hash = '6136b377be789cceaa3b1f4cc7a8c4fae0efe2922438c014888d81a2e2b63beb';
+SET LOCAL idempotency_migrate.portable_hash = '4f45a9e9b13f2d93111aadc03304f3aa3e87a8d41683a483cd4078f2c845c998';
 SET LOCAL idempotency_migrate.portable = $portable$
--- idempotency_install() and its steps: the tables, the roles and their privileges. Both
--- installations have these functions. The tables are not members of the extension, so that dumps
--- include their rows.
+-- Creates our tables. They are not members of the extension, so that dumps include their rows.
 
 -- Default privileges may let another role add a trigger to a new table. The cleanup, for example,
 -- would then run that role's code as the table's owner. A foreign key could stop the cleanup.
@@ -222,6 +220,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_tables IS
 'Internal: creates the tables that are missing.';
+-- Creates our two group roles.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_roles()
 RETURNS SETOF text
@@ -251,6 +250,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_roles IS
 'Internal: creates the roles that are missing.';
+-- The privileges that our roles need.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_grants(home regnamespace)
 RETURNS SETOF text
@@ -335,6 +335,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
 'Internal: lists the privileges that idempotency_app, idempotency_worker and pg_monitor lack.';
+-- The warnings at the end of an installation.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
 RETURNS void
@@ -458,6 +459,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
 'Internal: warns if Citus needs its migration, if another role owns the schema of a superuser''s '
 'tables, if new users cannot be added, or if default privileges have opened the tables or the '
 'cleanup to other roles.';
+-- idempotency_install(), which runs the steps in the other files of this folder.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install()
 RETURNS SETOF text
@@ -527,47 +529,23 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_install_grants,
   @extschema@.idempotency_install_warnings
 TO PUBLIC;
+-- The start of the SQL-only installation. It creates the tables before the functions, because it
+-- puts a trigger on the table of keys.
 SELECT @extschema@.idempotency_install_tables('@extschema@'::regnamespace);
-SET LOCAL client_min_messages = warning;
--- The functions of pg_idempotency in PL/pgSQL, for servers on which nobody can install an extension. They have the same names, arguments and results,
--- and use the same table. `migrations/migrate portable` installs them, as the owner of the database. docs/operating.md lists the differences.
--- This file has the keys and the settings. The folder portable and the files that both installations share have the rest.
---
--- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
--- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.
+SET LOCAL client_min_messages = warning; -- only now, so that the notice about pg_dump is shown
 
 DO $$
 BEGIN
-  IF EXISTS (SELECT FROM pg_partitioned_table WHERE partrelid = '@extschema@.idempotency_keys'::regclass) THEN
-    RAISE feature_not_supported USING MESSAGE = 'the table idempotency_keys is partitioned', DETAIL = 'Only the extension maintains partitions.',
+  IF EXISTS (
+    SELECT FROM pg_partitioned_table WHERE partrelid = '@extschema@.idempotency_keys'::regclass)
+  THEN
+    RAISE feature_not_supported USING MESSAGE = 'the table idempotency_keys is partitioned',
+      DETAIL = 'Only the extension maintains partitions.',
       HINT = 'Run migrations/migrate down with the folder migrations/partitioned first.';
   END IF;
 END
 $$;
-
--- Keys.
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_require(argument text, value text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
-BEGIN
-  IF value IS NULL THEN
-    RAISE null_value_not_allowed USING MESSAGE = argument || ' must not be null', DETAIL = format('The function needs a value for the argument "%s".', argument),
-      HINT = format('Pass a value, for example by name: %s => ...', argument);
-  END IF;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_require IS
-'Internal: raises an error if an argument is null.';
-
--- A regular expression would take longer.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANGUAGE sql STABLE
-RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
-  AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
-
-COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
-'Internal: whether a text is a UUID in its usual form.';
-
--- Settings.
+-- The version and the settings, in PL/pgSQL.
 
 -- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '2.0'$$;
@@ -691,6 +669,31 @@ BEGIN
   END IF;
 END
 $$;
+-- Claims and completes keys in PL/pgSQL, for servers on which nobody can install an extension. The functions in this folder have the same names,
+-- arguments and results as those of the extension, and use the same table. docs/operating.md lists the differences.
+--
+-- The owner of the schema can rename it, and replace anything in it. So a function with SECURITY DEFINER calls none of ours, and touches a table only if
+-- that table's owner has the privileges of the function anyway. Even a read can run code of that owner.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require(argument text, value text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+  IF value IS NULL THEN
+    RAISE null_value_not_allowed USING MESSAGE = argument || ' must not be null', DETAIL = format('The function needs a value for the argument "%s".', argument),
+      HINT = format('Pass a value, for example by name: %s => ...', argument);
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_require IS
+'Internal: raises an error if an argument is null.';
+
+-- A regular expression would take longer.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANGUAGE sql STABLE
+RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
+  AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
+'Internal: whether a text is a UUID in its usual form.';
 
 -- An update keeps these types, because views of the application and requests that are running use them.
 DO $$
@@ -1140,7 +1143,7 @@ GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempoten
   @extschema@.idempotency_check_completed, @extschema@.idempotency_setting_is TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;
 -- Defines, lists, counts and prolongs the keys whose outcome is unknown, which are the open cases.
--- sql/own_commits.sql describes the row of such a key, and sql/settle.sql settles it.
+-- sql/requests/own_commits.sql describes the row of such a key, and sql/operations/settle.sql settles it.
 
 -- Returns the state of a key in progress:
 --
@@ -1868,7 +1871,7 @@ BEGIN
     fits, has_token, has_response, means_all, means_ids, has_ids);
   -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row.
   -- An unfinished request needs its times and the results of its steps. And a request's path has to
-  -- match that of its steps, because that keeps a client from reading them (see sql/labels.sql).
+  -- match that of its steps, because that keeps a client from reading them (see sql/requests/labels.sql).
   can_change := format($sql$
     k.state = 'completed' AND abs(k.response_status) NOT IN (102, 307, 308)
     AND NOT EXISTS (
@@ -4063,7 +4066,7 @@ GRANT EXECUTE ON FUNCTION
 TO PUBLIC;
 REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
 -- Own commits in PL/pgSQL: idempotency_mark, and the functions through which idempotency_open and
--- idempotency_close call the shared rules in sql/own_commits.sql.
+-- idempotency_close call the shared rules in sql/requests/own_commits.sql.
 
 -- idempotency_mark runs with the privileges and the search path of its caller. It is separate from
 -- idempotency_set_mark, which is SECURITY DEFINER and so must not call our other functions, because
@@ -4862,193 +4865,7 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_first_response,
   @extschema@.idempotency_response
 TO PUBLIC;
--- idempotency_stats() reports the number and the size of the keys. Both installations have it.
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
-  OUT keys bigint,
-  OUT expired bigint,
-  OUT earliest_expiry timestamptz,
-  OUT table_bytes bigint,
-  OUT index_bytes bigint
-)
-LANGUAGE plpgsql STABLE PARALLEL SAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
-  name regclass := home || '.idempotency_keys';
-  until timestamptz := now();
-  step interval := '5 minutes';
-  give_up_at timestamptz := clock_timestamp() + interval '2 seconds';
-  found bigint;
-  earliest timestamptz;
-BEGIN
-  -- reltuples is negative until the first ANALYZE.
-  SELECT sum(CASE WHEN reltuples < 0 THEN pg_stat_get_live_tuples(oid) ELSE reltuples END),
-    sum(pg_table_size(oid)), sum(pg_indexes_size(oid))
-  INTO keys, table_bytes, index_bytes
-  FROM pg_class
-  WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
-  expired := 0;
-  -- Count the expired keys backwards from now, in growing steps, as the cleanup does. An old
-  -- transaction keeps the index entries of deleted keys, which are slow to read. They are the
-  -- oldest entries, so we reach them last, and can give up between two steps.
-  WHILE until > '-infinity' LOOP
-    EXECUTE format(
-      'SELECT count(*), min(expires_at) FROM ('
-        'SELECT expires_at FROM %s WHERE expires_at > $1 AND expires_at <= $2 '
-        'ORDER BY expires_at LIMIT $3) AS k',
-      name)
-    INTO found, earliest
-    USING
-      CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END,
-      until,
-      greatest(10000 - expired, 1);
-    expired := least(expired + found, 10000);
-    earliest_expiry := coalesce(earliest, earliest_expiry);
-    until := CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END;
-    step := step * 2;
-    IF until > '-infinity' AND clock_timestamp() > give_up_at THEN
-      RAISE WARNING 'could not count the expired idempotency keys in time' USING
-        DETAIL = 'Their index is slow to read, as when an old transaction keeps many deleted keys.',
-        HINT = 'End that transaction, and run VACUUM on the table idempotency_keys.';
-      expired := CASE expired WHEN 10000 THEN expired END;
-      earliest_expiry := NULL;
-      EXIT;
-    END IF;
-  END LOOP;
-
-  -- Citus keeps the rows in shards, so we add up the shards. The two IFs are nested, because a
-  -- query on pg_dist_partition cannot be planned without Citus.
-  IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
-    IF EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = name) THEN
-      SELECT sum(greatest(sizes[1], 0)), sum(sizes[2]), sum(sizes[3])
-      INTO keys, table_bytes, index_bytes
-      FROM run_command_on_shards(name, -- a Citus worker has its own search path, so qualify names
-        'SELECT ARRAY[reltuples::pg_catalog.int8, '
-          'pg_catalog.pg_table_size(oid), pg_catalog.pg_indexes_size(oid)] '
-        'FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) %L::pg_catalog.regclass',
-        parallel => false) AS shard,
-        CAST(shard.result AS bigint[]) AS sizes;
-    END IF;
-  END IF;
-END
-$$;
-
--- idempotency_install grants the function to idempotency_worker.
-REVOKE ALL ON FUNCTION @extschema@.idempotency_stats FROM PUBLIC;
--- Schedules the cleanup as a job of pg_cron. Both installations have this function.
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup()
-RETURNS bigint
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
-  command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
-  cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
-  cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
-  -- Few roles may read cron.database_name, but every role may ask whether pg_cron has defined it.
-  cron_is_loaded boolean := 'NO_SHOW_ALL' <> ALL (pg_settings_get_flags('cron.database_name'));
-  -- pg_cron accepts a schedule in seconds since version 1.5. If it is installed in another
-  -- database, we assume the version that the server offers.
-  has_seconds boolean := string_to_array(
-    substring(
-      coalesce(
-        cron_version,
-        (SELECT default_version FROM pg_available_extensions WHERE name = 'pg_cron'),
-        '1.5')
-      FROM '^[0-9.]+'),
-    '.')::integer[] >= '{1,5}';
-  seconds integer;
-  schedule text;
-  job bigint;
-BEGIN
-  EXECUTE format(
-    'SELECT extract(epoch FROM %s.idempotency_setting(''cleanup_interval''::text)::interval)', home)
-  INTO seconds;
-  schedule := CASE
-    WHEN seconds < 60 AND has_seconds THEN seconds || ' seconds'
-    WHEN seconds = 86400 THEN '0 0 * * *'
-    WHEN seconds % 3600 = 0 AND 86400 % seconds = 0 THEN format('0 */%s * * *', seconds / 3600)
-    WHEN seconds % 60 = 0 AND 3600 % seconds = 0 THEN format('*/%s * * * *', seconds / 60)
-  END;
-  IF schedule IS NULL THEN
-    RAISE 'idempotency.cleanup_interval has no cron schedule' USING
-      ERRCODE = 'invalid_parameter_value',
-      DETAIL = format('It is %s seconds.', seconds),
-      HINT = CASE WHEN has_seconds THEN 'Set it to 1 to 59 seconds,' ELSE 'Set it to' END ||
-        ' a number of minutes that divides an hour, or a number of hours that divides a day.';
-  END IF;
-  IF cron_version IS NULL THEN
-    RAISE 'extension pg_cron is not installed in this database' USING
-      ERRCODE = 'undefined_object',
-      DETAIL = 'The scheduled cleanup is a job of pg_cron. '
-        'CALL idempotency_cleanup() works without it. '
-        'The job logs in like a client, so give its role a password, and put that into the '
-        '.pgpass of the server''s system user: see docs/setup.md#delete-expired-keys. '
-        'After you have scheduled a job, confirm its first run in cron.job_run_details.',
-      HINT = CASE
-        -- Whoever controls our schema decides what the job runs, so it must not be a superuser's.
-        WHEN cron_database = current_database() THEN
-          'As a superuser, run: CREATE EXTENSION pg_cron; A login that dumps this database then '
-          'needs BYPASSRLS. Call this function again as a restricted member of idempotency_worker.'
-        WHEN cron_is_loaded THEN format(
-          'Choose a member of idempotency_worker that is not a superuser, and schedule its job in '
-            'the database %s. The schedule is %L, and the command is %L.',
-          coalesce(quote_ident(cron_database), 'that cron.database_name names, usually postgres'),
-          schedule, command)
-        ELSE format(
-          'Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, '
-            'and restart the server. Then call this function again.',
-          current_setting('server_version_num')::integer / 10000)
-      END;
-  END IF;
-  IF NOT has_schema_privilege('cron', 'USAGE') THEN
-    RAISE 'permission denied for schema cron' USING
-      ERRCODE = 'insufficient_privilege',
-      HINT = format('If %I may schedule jobs, let a superuser grant it USAGE on that schema.',
-        CURRENT_USER);
-  END IF;
-  IF NOT (SELECT rolcanlogin FROM pg_roles WHERE rolname = CURRENT_USER) THEN
-    RAISE 'role "%" cannot log in', CURRENT_USER USING
-      ERRCODE = 'object_not_in_prerequisite_state',
-      DETAIL = 'pg_cron runs a job in a session of the role that scheduled it.',
-      HINT = 'Schedule the cleanup as a role with LOGIN that is a member of idempotency_worker.';
-  END IF;
-  -- Remove an old job that is switched off or runs in another database, because cron.schedule would
-  -- leave it that way.
-  PERFORM cron.unschedule(jobid)
-  FROM cron.job
-  WHERE jobname = 'idempotency_cleanup'
-  AND username = CURRENT_USER
-  AND NOT (active AND database = current_database());
-  job := cron.schedule('idempotency_cleanup', schedule, command);
-
-  -- An ordinary role can read neither pg_cron's settings nor pg_hba.conf, so only a run can tell.
-  RAISE NOTICE 'the cleanup is scheduled, but only a run shows whether its job can log in' USING
-    DETAIL = format('By default, pg_cron connects as %I, '
-      'and has no password but those in the .pgpass of the server''s system user.', CURRENT_USER),
-    HINT = format('In %s seconds, look for "succeeded": SELECT status, return_message '
-      'FROM cron.job_run_details WHERE jobid = %s ORDER BY runid DESC LIMIT 5;', seconds, job);
-  RETURN job;
-END
-$$;
-
--- idempotency_install grants the function to idempotency_worker.
-REVOKE ALL ON FUNCTION @extschema@.idempotency_schedule_cleanup FROM PUBLIC;
--- Small functions and a view that are the same in the extension and in the SQL-only installation.
--- PostgreSQL, or migrations/migrate, replaces the placeholder extschema with the name of our
--- schema.
+-- Finds out whether a handler has written anything.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
 RETURNS boolean
@@ -5091,6 +4908,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
 'that its page need not be stored.';
 
 GRANT EXECUTE ON FUNCTION @extschema@.idempotency_may_have_written TO PUBLIC;
+-- Adds the principal of a request, which is the owner of its key.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_principal(id uuid)
 RETURNS boolean
@@ -5187,34 +5005,6 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_own_principals(),
   @extschema@.idempotency_adds_as_owner()
 TO PUBLIC;
-
-CREATE OR REPLACE VIEW @extschema@.idempotency_waiting WITH (security_invoker = true) AS
-SELECT
-  waiting.pid,
-  activity.usename AS role,
-  activity.application_name,
-  activity.client_addr,
-  waiting.waitstart AS waiting_since,
-  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by,
-  activity.query
-FROM pg_catalog.pg_locks AS waiting
-JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
-WHERE NOT waiting.granted
-AND activity.datname = pg_catalog.current_database()
--- With Citus, a wait for a key has the lock type userlock. Otherwise it is a wait for the
--- transaction that holds the key. The waiting session then has no transaction id of its own yet,
--- because the claim is its first write.
-AND (waiting.locktype = 'userlock'
-  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL)
-AND EXISTS (
-  SELECT FROM pg_catalog.pg_locks AS used
-  JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
-  WHERE used.pid = waiting.pid
-);
-
-COMMENT ON VIEW @extschema@.idempotency_waiting IS
-'Each row is a session of this database that waits in `idempotency_begin`, with the sessions '
-'that block it.';
 -- Handles rows of idempotency_keys that are not simply the response to one request. Such a row has
 -- a label before its action, because the table cannot get another column:
 --
@@ -5511,7 +5301,7 @@ GRANT EXECUTE ON FUNCTION
 TO PUBLIC;
 -- Handles an attempt whose mark was lost. A crash can lose an asynchronous commit, and a failover
 -- can lose any commit that the standby had not received. If a library has seen the mark of its
--- attempt commit, and the key has no mark, the handler's write is gone too. sql/own_commits.sql
+-- attempt commit, and the key has no mark, the handler's write is gone too. sql/requests/own_commits.sql
 -- describes the row of an attempt.
 
 -- Makes the key of such an attempt an unknown outcome, as after a 500. Returns false if a retry has
@@ -5895,6 +5685,681 @@ GRANT EXECUTE ON ROUTINE
   @extschema@.idempotency_check_by_name,
   @extschema@.idempotency_check_statement
 TO PUBLIC;
+-- A handler can delete the principal of its own request, as "delete my account" does if principals
+-- is the application's table. The foreign key then deletes the running key too, so nothing is left
+-- to stop a retry. Both installations call these functions when the row of a key is missing.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_principal_is_deleted(keys regclass, principal uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- The caller may not be allowed to read principals. So we insert a key on trial, and see whether
+  -- the foreign key refuses it.
+  EXECUTE format($query$
+    INSERT INTO %s (principal_id, key, action, request_sha256, expires_at)
+    VALUES ($1, $2, '', '', '-infinity')$query$, keys)
+  USING principal, gen_random_uuid();
+  RAISE SQLSTATE 'IK000'; -- rolls the INSERT back
+EXCEPTION
+  WHEN foreign_key_violation THEN RETURN true;
+  WHEN OTHERS THEN RETURN false;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
+'Internal: whether the table of keys would refuse a key of this principal.';
+
+-- Raises an error if a retry could run the handler again after the handler has deleted its own
+-- principal. claim is the result of idempotency_open. It is null if we are called from a function
+-- that has no such argument, such as idempotency_complete.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_no_retry(
+  home regnamespace, principal uuid, claim jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- We call idempotency_add_principal only to see whether it works, and roll the call back. So hide
+-- the warning that it gives if it fails.
+SET client_min_messages = error
+AS $$
+DECLARE
+  message constant text := 'the request has deleted its own principal';
+  retry_can_add boolean;
+BEGIN
+  IF claim IS NULL OR claim ? 'step_key' THEN
+    RAISE SQLSTATE 'IK003' USING
+      MESSAGE = message,
+      DETAIL = 'The idempotency key was deleted with the principal, '
+        'so its result cannot be stored.',
+      HINT = 'Delete the principal after the key is completed, and never in a step.';
+  ELSIF claim -> 'create_principal' = 'false' THEN
+    RETURN;
+  END IF;
+
+  BEGIN
+    EXECUTE format(
+      'SELECT %1$s.idempotency_adds_as_owner() OR %1$s.idempotency_add_principal($1)', home)
+    INTO retry_can_add
+    USING principal;
+    RAISE SQLSTATE 'IK000'; -- rolls back the principal that was added on trial
+  EXCEPTION WHEN SQLSTATE 'IK000' THEN
+    NULL;
+  END;
+  IF retry_can_add THEN
+    RAISE SQLSTATE 'IK003' USING
+      MESSAGE = message,
+      DETAIL = 'The idempotency key was deleted with the principal. '
+        'A retry would add the principal again, and run the handler a second time.',
+      HINT = 'Switch create_principal off for this route, or delete the principal in a hook.';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
+'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
+'get a 401.';
+
+-- Every role may call these functions: they run with the caller's privileges and change nothing.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_principal_is_deleted,
+  @extschema@.idempotency_require_no_retry
+TO PUBLIC;
+-- Lets a client follow a 307 or 308 with its key. With own commits, a redirect after a mark is
+-- stored, so that its write is not repeated. The request to the new address has the same key and
+-- another fingerprint, which would be a reuse. So it is stored under a key of its own.
+
+-- Returns the key after (1) or before (-1) this one in a chain of redirects. We add a constant to
+-- the last 12 digits, so the key keeps the time that partitions and the check for late retries
+-- read. The constant is large, so that a client who counts its keys does not reach the result.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_in_chain(id uuid, direction integer)
+RETURNS uuid
+LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT (left(id::text, 24) || right(encode(int8send(digits + direction * step), 'hex'), 12))::uuid
+  FROM (SELECT ('x' || right(id::text, 12))::bit(48)::bigint, x'9e3779b97f4b'::bigint)
+    AS numbers (digits, step)
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_key_in_chain IS
+'Internal: the key after or before this one, in a chain of redirects.';
+
+-- Returns the key for a request that has met a row with another fingerprint, or null if that row is
+-- not a redirect that the request can have followed.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_follow_redirects(
+  keys regclass, principal uuid, id uuid, action text, fingerprint bytea)
+RETURNS uuid
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  most_redirects constant integer := 20; -- as many as a browser follows
+  labels constant text := '^([(]header[)] )';
+  reached uuid := id;
+  redirect record;
+BEGIN
+  action := regexp_replace(action, labels, '');
+  FOR hop IN 1..most_redirects LOOP
+    EXECUTE format($query$
+      SELECT regexp_replace(action, $4, '') AS action,
+        substring(response_body #>> '{headers,Location}' FROM '^(?:[a-z]+://[^/?]*)?([^?]*)[?]')
+          AS path_before_query
+      FROM %s
+      WHERE principal_id = $1 AND key = $2 AND request_sha256 <> $3
+      AND (abs(response_status::integer) IN (307, 308)
+        OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308'))$query$,
+      keys)
+    INTO redirect
+    USING principal, reached, fingerprint, labels;
+    EXIT WHEN redirect.action IS NULL;
+    -- A changed request to the old route is a reuse, and would repeat the redirect's write. We know
+    -- a route only by its action, so the same action passes only if the redirect changed the query.
+    EXIT WHEN redirect.action = action
+      AND (redirect.path_before_query IN ('', split_part(action, ' ', 2))) IS NOT TRUE;
+    EXECUTE format('SELECT %s.idempotency_key_in_chain($1, 1)',
+      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+    INTO reached
+    USING reached;
+  END LOOP;
+  RETURN nullif(reached, id);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_follow_redirects IS
+'Internal: the key of a request that has followed a stored 307 or 308, or null.';
+
+-- A retry finds its row only through the redirects before it, so they must not expire earlier.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_keep_redirects(keys regclass, principal uuid, id uuid)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
+  expiry timestamptz;
+  kept bigint;
+BEGIN
+  EXECUTE format('SELECT expires_at FROM %s WHERE principal_id = $1 AND key = $2', keys)
+  INTO expiry
+  USING principal, id;
+  LOOP
+    EXECUTE format('SELECT %s.idempotency_key_in_chain($1, -1)', home) INTO id USING id;
+    EXECUTE format($query$
+      UPDATE %s
+      SET expires_at = greatest(expires_at, $3)
+      WHERE principal_id = $1 AND key = $2
+      AND (abs(response_status::integer) IN (307, 308)
+        OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308'))$query$,
+      keys)
+    USING principal, id, expiry;
+    GET DIAGNOSTICS kept = ROW_COUNT;
+    EXIT WHEN kept = 0;
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects IS
+'Internal: keeps the redirects that lead to a key for as long as that key.';
+
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_key_in_chain,
+  @extschema@.idempotency_follow_redirects,
+  @extschema@.idempotency_keep_redirects
+TO PUBLIC;
+-- Ends an attempt with own commits. This decides whether a write can be repeated, so it is done in
+-- three parts: idempotency_find_key reads, idempotency_decide_end decides without touching a table,
+-- and idempotency_apply_end writes. tests/regress/expected/end_decision.out has the decision as a
+-- table, and sql/requests/own_commits.sql describes the row of an attempt.
+
+-- Says what has become of a key that no longer belongs to its attempt:
+--
+--   stored             an earlier close of this attempt has stored its response
+--   settled            an operator has stored a response
+--   gone               it was released, taken over by a retry, or lost in a crash
+--   principal_deleted  its principal is missing, although the claim is still committed
+--   principal_lost     its principal is missing, and a failover has lost the claim too
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_key(keys regclass, claim jsonb)
+RETURNS text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  principal uuid := claim ->> 'principal_id';
+  claimed_by xid8 := claim ->> 'xid';
+  key_state text;
+  has_no_principal boolean;
+BEGIN
+  EXECUTE format($query$
+    SELECT CASE
+      WHEN starts_with(action, '(settled) ') THEN 'settled'
+      WHEN state = 'completed' THEN 'stored'
+      ELSE 'gone'
+    END
+    FROM %s
+    WHERE principal_id = $1 AND key = $2
+    AND created_at IN ($3, $3 + interval '1 microsecond') -- see sql/requests/lost_mark.sql
+    $query$, keys)
+  INTO key_state
+  USING principal, (claim ->> 'key')::uuid, (claim ->> 'created_at')::timestamptz;
+  IF key_state IS NOT NULL THEN
+    RETURN key_state;
+  END IF;
+
+  EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
+    (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+  INTO has_no_principal
+  USING keys, principal;
+  RETURN CASE
+    WHEN NOT has_no_principal THEN 'gone'
+    WHEN claimed_by >= pg_snapshot_xmax(pg_current_snapshot()) THEN 'principal_lost'
+    WHEN pg_xact_status(claimed_by) = 'committed' THEN 'principal_deleted'
+    ELSE 'principal_lost'
+  END;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_find_key IS
+'Internal: what has become of a key that no longer belongs to its attempt.';
+
+-- key_state is marked or unmarked if the attempt still holds its key, and otherwise a result of
+-- idempotency_find_key. kind classifies the response, which matters if the handler had no effect:
+--
+--   success         a 2xx other than an HTML page, which is stored
+--   page            an HTML page with a 2xx, or a redirect; neither is stored
+--   final_error     an error that is stored, unless the key comes from a form
+--   other           any other error, which is not stored
+--
+-- change says what happens to the key's row:
+--
+--   none            nothing, or the caller stores the response
+--   delete          the key is free, so the retry runs
+--   restore_draft   the key is free, and gets back the draft that this attempt has replaced
+--   keep_unmarked   the retry runs, unless a late write of the handler marks the key first
+--   keep_finished   retries get response_not_kept
+--   keep_unknown    retries get outcome_unknown
+--   insert_unknown  retries get outcome_unknown, although the row or its mark was lost
+--
+-- reply says what idempotency_close does:
+--
+--   store           store the handler's response, and send it
+--   stored_before   send the response that an earlier close has stored
+--   send            send the handler's response
+--   watch           send the handler's response, and keep watching for a late write
+--   replaced        send request_in_progress in its place, so that the client retries
+--   unknown         send outcome_unknown in its place
+--
+-- warning is lost_mark if the handler has committed a write whose mark is gone, and settled_early
+-- if an operator has taken the handler for dead.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_decide_end(
+  key_state text, claim jsonb, response jsonb, kind text, can_be_stored boolean,
+  OUT change text, OUT reply text, OUT warning text)
+LANGUAGE plpgsql IMMUTABLE CALLED ON NULL INPUT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  status integer := response ->> 'status';
+  -- A timeout can respond with 408 while the handler is still running, so that is a failure too.
+  has_failed boolean := status >= 500 OR status = 408;
+  asks_for_retry boolean := status IN (401, 428, 429)
+    OR status >= 400 AND response @> '{"temporary": true}';
+  has_other_effect boolean := response @> '{"has_effect": true}' OR claim ? 'has_steps';
+  holds_key boolean := key_state IN ('marked', 'unmarked');
+  mark_was_refused boolean := response @> '{"sqlstates": ["IK008"]}';
+  free_key text := CASE WHEN claim ? 'replaced_draft' THEN 'restore_draft' ELSE 'delete' END;
+  is_single_commit boolean;
+BEGIN
+  change := 'none';
+
+  IF key_state = 'stored' THEN
+    reply := 'stored_before';
+
+  ELSIF key_state = 'settled' THEN
+    reply := 'replaced'; -- the client's retry gets the operator's response
+    warning := 'settled_early';
+
+  ELSIF asks_for_retry THEN
+    reply := 'send';
+    IF holds_key THEN
+      change := CASE WHEN key_state = 'marked' OR has_other_effect THEN 'delete' ELSE free_key END;
+    END IF;
+
+  -- The library has seen a mark commit, which is gone. So its write may be gone too, and the
+  -- attempt must not succeed. The retry can run only if that commit was all that the handler did.
+  ELSIF key_state <> 'marked' AND response @> '{"marked": true}' THEN
+    is_single_commit := response @> '{"single_commit": true}' AND NOT has_other_effect;
+    warning := 'lost_mark';
+    IF key_state = 'principal_deleted' AND NOT is_single_commit THEN
+      reply := 'send';
+      warning := NULL; -- a later commit of the handler has deleted its own user
+    ELSIF key_state IN ('principal_deleted', 'principal_lost') THEN
+      reply := 'unknown'; -- the foreign key allows no row
+    ELSIF is_single_commit THEN
+      reply := 'replaced';
+      change := CASE WHEN holds_key THEN free_key ELSE 'none' END;
+    ELSE
+      reply := 'unknown';
+      change := 'insert_unknown';
+    END IF;
+
+  -- Usually a retry has taken the key over. But the handler may also have deleted its own user.
+  ELSIF NOT holds_key THEN
+    reply := CASE
+      WHEN key_state <> 'gone' AND NOT mark_was_refused THEN 'send'
+      WHEN status < 400 THEN 'replaced'
+      ELSE 'watch'
+    END;
+
+  -- The handler has had an effect, so it must not run again.
+  ELSIF key_state = 'marked' OR has_other_effect THEN
+    IF can_be_stored AND NOT has_failed THEN
+      reply := 'store';
+    ELSE
+      reply := 'send';
+      change := CASE WHEN has_failed THEN 'keep_unknown' ELSE 'keep_finished' END;
+    END IF;
+
+  -- From here on, the handler has had no effect. It can report a temporary error of the database
+  -- even with a 200, as GraphQL does.
+  ELSIF has_failed OR mark_was_refused OR response @? '$.sqlstates[*] ? (
+    @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")'
+  THEN
+    reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
+    change := 'keep_unmarked';
+
+  ELSIF can_be_stored AND (kind = 'success' OR kind = 'final_error' AND NOT claim ? 'is_form') THEN
+    reply := 'store';
+
+  ELSIF status < 400 OR claim ? 'replaced_draft' THEN
+    reply := 'send';
+    change := free_key;
+
+  ELSE
+    reply := 'watch';
+    change := 'keep_unmarked';
+  END IF;
+
+  -- A failure promises the client nothing, so we never replace it.
+  IF has_failed AND reply IN ('replaced', 'unknown') THEN
+    reply := 'watch';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_decide_end IS
+'Internal: decides what becomes of the key and the response of an attempt, and changes nothing.';
+
+-- Records the status of an attempt that has ended without a stored response. change is one of the
+-- three results of idempotency_decide_end that begin with "keep".
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_keep_attempt(
+  keys regclass, claim jsonb, status integer, change text)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  times jsonb;
+  expiry timestamptz;
+BEGIN
+  -- The SELECT is separate, because Citus refuses casts to timestamptz in an UPDATE.
+  EXECUTE format('SELECT response_body FROM %s WHERE principal_id = $1 AND key = $2', keys)
+  INTO times
+  USING principal, id;
+  expiry := CASE change
+    WHEN 'keep_unknown' THEN (times ->> 'keep_until')::timestamptz
+    -- No operator has to look at this key, so it expires with its ttl, but not within 24 hours.
+    WHEN 'keep_finished' THEN least((times ->> 'keep_until')::timestamptz,
+      greatest((times ->> 'expires_at')::timestamptz, clock_timestamp() + interval '24 hours'))
+    -- The row stays for takeover_after, so that a late write of the handler can still mark it.
+    WHEN 'keep_unmarked'
+    THEN clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer)
+  END;
+  EXECUTE format($query$
+    UPDATE %s
+    SET response_status = $3, response_body = $4, expires_at = $5
+    WHERE principal_id = $1 AND key = $2$query$, keys)
+  USING principal, id, CASE change WHEN 'keep_unmarked' THEN 100 ELSE 101 END,
+    times || jsonb_build_object('first_status', status), expiry;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_keep_attempt IS
+'Internal: records the status of an attempt that has ended without a stored response.';
+
+-- Carries out a result of idempotency_decide_end, and returns its reply.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_apply_end(
+  keys regclass, claim jsonb, response jsonb, decision record)
+RETURNS text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace;
+  principal uuid;
+  id uuid;
+  status integer;
+  is_inserted boolean;
+BEGIN
+  IF decision.change = 'none' AND decision.warning IS NULL THEN
+    RETURN decision.reply;
+  END IF;
+  home := (SELECT relnamespace FROM pg_class WHERE oid = keys);
+  principal := claim ->> 'principal_id';
+  id := claim ->> 'key';
+  status := response ->> 'status';
+
+  IF decision.warning = 'lost_mark' THEN
+    RAISE WARNING 'the idempotency key of a request has lost its mark' USING
+      DETAIL = format('The request with the key %s of the principal %s has committed, '
+        'but its key was deleted, or a crash or a failover has lost that commit.', id, principal),
+      HINT = 'To lose no commit, leave synchronous_commit on, and use a synchronous standby.';
+  ELSIF decision.warning = 'settled_early' THEN
+    RAISE WARNING 'a request has ended after its idempotency key was resolved' USING
+      DETAIL = format('The request with the key %s of the principal %s has ended with the status '
+        '%s, and may have written since the operator looked.', id, principal, status),
+      HINT = 'Check its data again. idempotency_reopen_case takes a wrong response back.';
+  END IF;
+
+  CASE decision.change
+    WHEN 'none' THEN
+      NULL;
+    WHEN 'delete' THEN
+      EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys)
+      USING principal, id;
+    WHEN 'restore_draft' THEN
+      EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)', home)
+      USING keys, principal, id, status, claim ->> 'replaced_draft';
+    WHEN 'keep_unmarked', 'keep_finished', 'keep_unknown' THEN
+      EXECUTE format('SELECT %s.idempotency_keep_attempt($1, $2, $3, $4)', home)
+      USING keys, claim, status, decision.change;
+    WHEN 'insert_unknown' THEN
+      EXECUTE format('SELECT %s.idempotency_insert_unknown($1, $2)', home)
+      INTO is_inserted
+      USING keys, claim;
+      -- Only the INSERT can tell whether a retry has written first. Its response then counts.
+      IF NOT is_inserted AND decision.reply = 'unknown' THEN
+        RETURN 'replaced';
+      END IF;
+  END CASE;
+  RETURN decision.reply;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_apply_end IS
+'Internal: carries out the decision about the end of an attempt.';
+
+-- The caller has locked the row of the attempt, and has_mark is null if there is no such row. Keep
+-- this function a single expression without a SET clause, so that the planner can inline it.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
+  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
+RETURNS text
+LANGUAGE sql VOLATILE CALLED ON NULL INPUT PARALLEL UNSAFE
+RETURN CASE
+  -- The usual end: a success after a write is stored, whatever else the library reports.
+  WHEN has_mark AND can_be_stored AND kind IN ('success', 'page') THEN 'store'
+  ELSE @extschema@.idempotency_apply_end(keys, claim, response, @extschema@.idempotency_decide_end(
+    CASE
+      WHEN has_mark THEN 'marked'
+      WHEN NOT has_mark THEN 'unmarked'
+      ELSE @extschema@.idempotency_find_key(keys, claim)
+    END,
+    claim, response, kind, can_be_stored))
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
+'Internal: decides what becomes of the key of an attempt with own commits.';
+
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_find_key,
+  @extschema@.idempotency_decide_end,
+  @extschema@.idempotency_keep_attempt,
+  @extschema@.idempotency_apply_end,
+  @extschema@.idempotency_end_attempt
+TO PUBLIC;
+-- What handle_once in C++, Go and Java calls before and after its callback: the two statements of
+-- docs/messages.md, under the principal of messages, which the first message adds.
+--
+-- None of these functions sets search_path, because the application's triggers on our tables may
+-- need the caller's. So the names of functions are qualified.
+
+-- Row-level security on our table reads app.principal. The application's policies may read it too,
+-- so we change it only between these two functions. Each returns its argument, so that a call can
+-- be nested between them, which fixes the order of the three.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_switch_principal(principal uuid)
+RETURNS uuid
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+AS $$
+DECLARE
+  earlier text := pg_catalog.current_setting('app.principal', true);
+  ignored text; -- an assignment takes less time than PERFORM
+BEGIN
+  ignored := pg_catalog.set_config('idempotency_claim.earlier_principal', earlier, true);
+  ignored := pg_catalog.set_config('app.principal', principal::text, true);
+  RETURN principal;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_switch_principal IS
+'Internal: sets the principal for row-level security until idempotency_restore_principal.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore_principal(result text)
+RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+AS $$
+DECLARE
+  earlier text := pg_catalog.current_setting('idempotency_claim.earlier_principal');
+  ignored text;
+BEGIN
+  ignored := pg_catalog.set_config('app.principal', earlier, true);
+  RETURN result;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_restore_principal IS
+'Internal: undoes idempotency_switch_principal.';
+
+-- The service's role may not read the table principals, but a stored key proves that its principal
+-- is there. After a renaming of our schema, the name below may be another role's, so we say false.
+-- Citus cannot run this query with a forced generic plan.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_keys(home regnamespace, principal uuid)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET enable_seqscan = off
+SET jit = off
+SET plan_cache_mode = auto
+AS $$
+BEGIN
+  IF home::oid IS DISTINCT FROM pg_catalog.to_regnamespace('@extschema@')::oid THEN
+    RETURN false;
+  END IF;
+  RETURN EXISTS (SELECT FROM @extschema@.idempotency_keys WHERE principal_id = principal);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_has_keys IS
+'Internal: true only if a principal has a stored key.';
+
+-- Only idempotency_open can add a principal for the service's role, so we open a request with a
+-- random key. If the principal is there already, that claims the key, which we roll back.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_message_principal(home regnamespace, principal uuid)
+RETURNS uuid
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+AS $$
+DECLARE
+  request jsonb := pg_catalog.jsonb_build_object(
+    'user', principal, 'key', pg_catalog.gen_random_uuid(), 'key_format', 'uuid',
+    'action', 'messages', 'fingerprint', pg_catalog.repeat('0', 64));
+  lock_timeout text := pg_catalog.current_setting('lock_timeout');
+  wait_timeout interval;
+  -- The extension lacks this function. The caller may be unable to read pg_extension.
+  is_extension boolean :=
+    pg_catalog.to_regproc(pg_catalog.format('%s.idempotency_has_principal', home)) IS NULL;
+  is_there boolean;
+  opened record;
+BEGIN
+  -- After that claim, the extension would treat the consumer as an HTTP handler, which must not
+  -- write after its rollback. So it first looks up an unused key, which gives a 401 without the
+  -- principal. The SQL-only installation has no such rule, and cannot always see its principals.
+  IF is_extension THEN
+    EXECUTE pg_catalog.format(
+      'SELECT status IS NULL FROM %s.idempotency_find_request($1, $2)', home)
+    INTO is_there
+    USING principal, text '00000000-0000-7000-8000-000000000000';
+    IF is_there THEN
+      RETURN principal;
+    END IF;
+  END IF;
+  -- The first message's row in principals is invisible until that message commits.
+  IF lock_timeout = '0' THEN
+    EXECUTE pg_catalog.format('SELECT %s.idempotency_setting($1)', home)
+    INTO wait_timeout
+    USING text 'wait_timeout';
+    PERFORM pg_catalog.set_config(
+      'lock_timeout', pg_catalog.ceil(1000 * extract(epoch FROM wait_timeout))::text, true);
+  END IF;
+  BEGIN
+    EXECUTE pg_catalog.format('SELECT * FROM %s.idempotency_open($1)', home)
+    INTO opened
+    USING request;
+    IF opened.next = 'run' THEN
+      RAISE SQLSTATE 'IK000';
+    END IF;
+  EXCEPTION WHEN SQLSTATE 'IK000' THEN
+    NULL;
+  WHEN lock_not_available THEN
+    RAISE SQLSTATE 'IK001' USING
+      MESSAGE = 'the first message of this database is still running',
+      DETAIL = 'All messages share a row in principals, which its transaction is adding.',
+      HINT = 'Roll back, and handle this message again later.';
+  END;
+  IF opened.status = 401 THEN
+    RAISE foreign_key_violation USING
+      MESSAGE = pg_catalog.format('messages need a row with the id %s in principals', principal),
+      DETAIL = 'It could not be added, because that table belongs to the application.',
+      HINT = 'Insert it once, with the values that your table requires. See docs/messages.md.';
+  END IF;
+  PERFORM pg_catalog.set_config('lock_timeout', lock_timeout, true);
+  RETURN principal;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_add_message_principal IS
+'Internal: adds the principal of messages if it is missing, or raises an error that names it.';
+
+-- The next two bodies are standard SQL (RETURN), so PostgreSQL resolves their names at creation,
+-- and they survive a renaming of our schema. Each is a single expression, which the planner puts
+-- into the caller's statement. A subquery would be planned again at every call.
+--
+-- We read the outcome through JSON, because (...).outcome would depend on a column of the result's
+-- type in the SQL-only installation. Citus takes that for a cycle, and refuses every GRANT.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_message(
+  key uuid, consumer text, payload_sha256 bytea, ttl interval)
+RETURNS text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+RETURN @extschema@.idempotency_restore_principal(pg_catalog.row_to_json(
+  @extschema@.idempotency_begin(
+    CASE
+      WHEN @extschema@.idempotency_has_keys('@extschema@'::pg_catalog.regnamespace,
+        @extschema@.idempotency_switch_principal(
+          @extschema@.idempotency_key(VARIADIC ARRAY['messages'])))
+      THEN @extschema@.idempotency_key(VARIADIC ARRAY['messages'])
+      ELSE @extschema@.idempotency_add_message_principal('@extschema@'::pg_catalog.regnamespace,
+        @extschema@.idempotency_key(VARIADIC ARRAY['messages']))
+    END,
+    key, consumer, payload_sha256, ttl)
+  ) ->> text 'outcome');
+
+COMMENT ON FUNCTION @extschema@.idempotency_begin_message IS
+'Internal: claims the key of a message, and returns the outcome of idempotency_begin.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_complete_message(key uuid)
+RETURNS text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+RETURN @extschema@.idempotency_restore_principal(
+  @extschema@.idempotency_complete(
+    @extschema@.idempotency_switch_principal(
+      @extschema@.idempotency_key(VARIADIC ARRAY['messages'])),
+    key, 204)::text);
+
+COMMENT ON FUNCTION @extschema@.idempotency_complete_message IS
+'Internal: completes the key of a message, and returns null.';
+
+-- It is safe to let every role call these functions, because they run with the caller's privileges,
+-- so the caller still needs access to idempotency_keys.
+GRANT EXECUTE ON FUNCTION
+  @extschema@.idempotency_switch_principal,
+  @extschema@.idempotency_restore_principal,
+  @extschema@.idempotency_has_keys,
+  @extschema@.idempotency_add_message_principal,
+  @extschema@.idempotency_begin_message,
+  @extschema@.idempotency_complete_message
+TO PUBLIC;
 -- Erases what the table of keys holds about one person. Both installations have these functions.
 --
 -- The functions derive principals and keys as idempotency_open does. They never delete from
@@ -5952,7 +6417,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 --                       has passed since its latest step began. A request between two steps looks
 --                       the same as one that was given up, so we can only go by the time.
 --   a 307 or 308        stays with the request that has followed it, because a retry finds that
---                       request only through the redirect. See sql/redirects.sql.
+--                       request only through the redirect. See sql/requests/redirects.sql.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_erase_keys(
   home regnamespace, principal uuid, requests uuid[], OUT erased bigint, OUT kept bigint)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -6237,505 +6702,8 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_erase_keys,
   @extschema@.idempotency_erase
 TO PUBLIC;
--- A handler can delete the principal of its own request, as "delete my account" does if principals
--- is the application's table. The foreign key then deletes the running key too, so nothing is left
--- to stop a retry. Both installations call these functions when the row of a key is missing.
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_principal_is_deleted(keys regclass, principal uuid)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN
-  -- The caller may not be allowed to read principals. So we insert a key on trial, and see whether
-  -- the foreign key refuses it.
-  EXECUTE format($query$
-    INSERT INTO %s (principal_id, key, action, request_sha256, expires_at)
-    VALUES ($1, $2, '', '', '-infinity')$query$, keys)
-  USING principal, gen_random_uuid();
-  RAISE SQLSTATE 'IK000'; -- rolls the INSERT back
-EXCEPTION
-  WHEN foreign_key_violation THEN RETURN true;
-  WHEN OTHERS THEN RETURN false;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
-'Internal: whether the table of keys would refuse a key of this principal.';
-
--- Raises an error if a retry could run the handler again after the handler has deleted its own
--- principal. claim is the result of idempotency_open. It is null if we are called from a function
--- that has no such argument, such as idempotency_complete.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_no_retry(
-  home regnamespace, principal uuid, claim jsonb)
-RETURNS void
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
--- We call idempotency_add_principal only to see whether it works, and roll the call back. So hide
--- the warning that it gives if it fails.
-SET client_min_messages = error
-AS $$
-DECLARE
-  message constant text := 'the request has deleted its own principal';
-  retry_can_add boolean;
-BEGIN
-  IF claim IS NULL OR claim ? 'step_key' THEN
-    RAISE SQLSTATE 'IK003' USING
-      MESSAGE = message,
-      DETAIL = 'The idempotency key was deleted with the principal, '
-        'so its result cannot be stored.',
-      HINT = 'Delete the principal after the key is completed, and never in a step.';
-  ELSIF claim -> 'create_principal' = 'false' THEN
-    RETURN;
-  END IF;
-
-  BEGIN
-    EXECUTE format(
-      'SELECT %1$s.idempotency_adds_as_owner() OR %1$s.idempotency_add_principal($1)', home)
-    INTO retry_can_add
-    USING principal;
-    RAISE SQLSTATE 'IK000'; -- rolls back the principal that was added on trial
-  EXCEPTION WHEN SQLSTATE 'IK000' THEN
-    NULL;
-  END;
-  IF retry_can_add THEN
-    RAISE SQLSTATE 'IK003' USING
-      MESSAGE = message,
-      DETAIL = 'The idempotency key was deleted with the principal. '
-        'A retry would add the principal again, and run the handler a second time.',
-      HINT = 'Switch create_principal off for this route, or delete the principal in a hook.';
-  END IF;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
-'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
-'get a 401.';
-
--- Every role may call these functions: they run with the caller's privileges and change nothing.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_principal_is_deleted,
-  @extschema@.idempotency_require_no_retry
-TO PUBLIC;
--- Lets a client follow a 307 or 308 with its key. With own commits, a redirect after a mark is
--- stored, so that its write is not repeated. The request to the new address has the same key and
--- another fingerprint, which would be a reuse. So it is stored under a key of its own.
-
--- Returns the key after (1) or before (-1) this one in a chain of redirects. We add a constant to
--- the last 12 digits, so the key keeps the time that partitions and the check for late retries
--- read. The constant is large, so that a client who counts its keys does not reach the result.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_key_in_chain(id uuid, direction integer)
-RETURNS uuid
-LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT (left(id::text, 24) || right(encode(int8send(digits + direction * step), 'hex'), 12))::uuid
-  FROM (SELECT ('x' || right(id::text, 12))::bit(48)::bigint, x'9e3779b97f4b'::bigint)
-    AS numbers (digits, step)
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_key_in_chain IS
-'Internal: the key after or before this one, in a chain of redirects.';
-
--- Returns the key for a request that has met a row with another fingerprint, or null if that row is
--- not a redirect that the request can have followed.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_follow_redirects(
-  keys regclass, principal uuid, id uuid, action text, fingerprint bytea)
-RETURNS uuid
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  most_redirects constant integer := 20; -- as many as a browser follows
-  labels constant text := '^([(]header[)] )';
-  reached uuid := id;
-  redirect record;
-BEGIN
-  action := regexp_replace(action, labels, '');
-  FOR hop IN 1..most_redirects LOOP
-    EXECUTE format($query$
-      SELECT regexp_replace(action, $4, '') AS action,
-        substring(response_body #>> '{headers,Location}' FROM '^(?:[a-z]+://[^/?]*)?([^?]*)[?]')
-          AS path_before_query
-      FROM %s
-      WHERE principal_id = $1 AND key = $2 AND request_sha256 <> $3
-      AND (abs(response_status::integer) IN (307, 308)
-        OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308'))$query$,
-      keys)
-    INTO redirect
-    USING principal, reached, fingerprint, labels;
-    EXIT WHEN redirect.action IS NULL;
-    -- A changed request to the old route is a reuse, and would repeat the redirect's write. We know
-    -- a route only by its action, so the same action passes only if the redirect changed the query.
-    EXIT WHEN redirect.action = action
-      AND (redirect.path_before_query IN ('', split_part(action, ' ', 2))) IS NOT TRUE;
-    EXECUTE format('SELECT %s.idempotency_key_in_chain($1, 1)',
-      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-    INTO reached
-    USING reached;
-  END LOOP;
-  RETURN nullif(reached, id);
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_follow_redirects IS
-'Internal: the key of a request that has followed a stored 307 or 308, or null.';
-
--- A retry finds its row only through the redirects before it, so they must not expire earlier.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_keep_redirects(keys regclass, principal uuid, id uuid)
-RETURNS void
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
-  expiry timestamptz;
-  kept bigint;
-BEGIN
-  EXECUTE format('SELECT expires_at FROM %s WHERE principal_id = $1 AND key = $2', keys)
-  INTO expiry
-  USING principal, id;
-  LOOP
-    EXECUTE format('SELECT %s.idempotency_key_in_chain($1, -1)', home) INTO id USING id;
-    EXECUTE format($query$
-      UPDATE %s
-      SET expires_at = greatest(expires_at, $3)
-      WHERE principal_id = $1 AND key = $2
-      AND (abs(response_status::integer) IN (307, 308)
-        OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308'))$query$,
-      keys)
-    USING principal, id, expiry;
-    GET DIAGNOSTICS kept = ROW_COUNT;
-    EXIT WHEN kept = 0;
-  END LOOP;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects IS
-'Internal: keeps the redirects that lead to a key for as long as that key.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_key_in_chain,
-  @extschema@.idempotency_follow_redirects,
-  @extschema@.idempotency_keep_redirects
-TO PUBLIC;
--- Ends an attempt with own commits. This decides whether a write can be repeated, so it is done in
--- three parts: idempotency_find_key reads, idempotency_decide_end decides without touching a table,
--- and idempotency_apply_end writes. tests/regress/expected/end_decision.out has the decision as a
--- table, and sql/own_commits.sql describes the row of an attempt.
-
--- Says what has become of a key that no longer belongs to its attempt:
---
---   stored             an earlier close of this attempt has stored its response
---   settled            an operator has stored a response
---   gone               it was released, taken over by a retry, or lost in a crash
---   principal_deleted  its principal is missing, although the claim is still committed
---   principal_lost     its principal is missing, and a failover has lost the claim too
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_key(keys regclass, claim jsonb)
-RETURNS text
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  principal uuid := claim ->> 'principal_id';
-  claimed_by xid8 := claim ->> 'xid';
-  key_state text;
-  has_no_principal boolean;
-BEGIN
-  EXECUTE format($query$
-    SELECT CASE
-      WHEN starts_with(action, '(settled) ') THEN 'settled'
-      WHEN state = 'completed' THEN 'stored'
-      ELSE 'gone'
-    END
-    FROM %s
-    WHERE principal_id = $1 AND key = $2
-    AND created_at IN ($3, $3 + interval '1 microsecond') -- see sql/lost_mark.sql
-    $query$, keys)
-  INTO key_state
-  USING principal, (claim ->> 'key')::uuid, (claim ->> 'created_at')::timestamptz;
-  IF key_state IS NOT NULL THEN
-    RETURN key_state;
-  END IF;
-
-  EXECUTE format('SELECT %s.idempotency_principal_is_deleted($1, $2)',
-    (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-  INTO has_no_principal
-  USING keys, principal;
-  RETURN CASE
-    WHEN NOT has_no_principal THEN 'gone'
-    WHEN claimed_by >= pg_snapshot_xmax(pg_current_snapshot()) THEN 'principal_lost'
-    WHEN pg_xact_status(claimed_by) = 'committed' THEN 'principal_deleted'
-    ELSE 'principal_lost'
-  END;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_find_key IS
-'Internal: what has become of a key that no longer belongs to its attempt.';
-
--- key_state is marked or unmarked if the attempt still holds its key, and otherwise a result of
--- idempotency_find_key. kind classifies the response, which matters if the handler had no effect:
---
---   success         a 2xx other than an HTML page, which is stored
---   page            an HTML page with a 2xx, or a redirect; neither is stored
---   final_error     an error that is stored, unless the key comes from a form
---   other           any other error, which is not stored
---
--- change says what happens to the key's row:
---
---   none            nothing, or the caller stores the response
---   delete          the key is free, so the retry runs
---   restore_draft   the key is free, and gets back the draft that this attempt has replaced
---   keep_unmarked   the retry runs, unless a late write of the handler marks the key first
---   keep_finished   retries get response_not_kept
---   keep_unknown    retries get outcome_unknown
---   insert_unknown  retries get outcome_unknown, although the row or its mark was lost
---
--- reply says what idempotency_close does:
---
---   store           store the handler's response, and send it
---   stored_before   send the response that an earlier close has stored
---   send            send the handler's response
---   watch           send the handler's response, and keep watching for a late write
---   replaced        send request_in_progress in its place, so that the client retries
---   unknown         send outcome_unknown in its place
---
--- warning is lost_mark if the handler has committed a write whose mark is gone, and settled_early
--- if an operator has taken the handler for dead.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_decide_end(
-  key_state text, claim jsonb, response jsonb, kind text, can_be_stored boolean,
-  OUT change text, OUT reply text, OUT warning text)
-LANGUAGE plpgsql IMMUTABLE CALLED ON NULL INPUT PARALLEL SAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  status integer := response ->> 'status';
-  -- A timeout can respond with 408 while the handler is still running, so that is a failure too.
-  has_failed boolean := status >= 500 OR status = 408;
-  asks_for_retry boolean := status IN (401, 428, 429)
-    OR status >= 400 AND response @> '{"temporary": true}';
-  has_other_effect boolean := response @> '{"has_effect": true}' OR claim ? 'has_steps';
-  holds_key boolean := key_state IN ('marked', 'unmarked');
-  mark_was_refused boolean := response @> '{"sqlstates": ["IK008"]}';
-  free_key text := CASE WHEN claim ? 'replaced_draft' THEN 'restore_draft' ELSE 'delete' END;
-  is_single_commit boolean;
-BEGIN
-  change := 'none';
-
-  IF key_state = 'stored' THEN
-    reply := 'stored_before';
-
-  ELSIF key_state = 'settled' THEN
-    reply := 'replaced'; -- the client's retry gets the operator's response
-    warning := 'settled_early';
-
-  ELSIF asks_for_retry THEN
-    reply := 'send';
-    IF holds_key THEN
-      change := CASE WHEN key_state = 'marked' OR has_other_effect THEN 'delete' ELSE free_key END;
-    END IF;
-
-  -- The library has seen a mark commit, which is gone. So its write may be gone too, and the
-  -- attempt must not succeed. The retry can run only if that commit was all that the handler did.
-  ELSIF key_state <> 'marked' AND response @> '{"marked": true}' THEN
-    is_single_commit := response @> '{"single_commit": true}' AND NOT has_other_effect;
-    warning := 'lost_mark';
-    IF key_state = 'principal_deleted' AND NOT is_single_commit THEN
-      reply := 'send';
-      warning := NULL; -- a later commit of the handler has deleted its own user
-    ELSIF key_state IN ('principal_deleted', 'principal_lost') THEN
-      reply := 'unknown'; -- the foreign key allows no row
-    ELSIF is_single_commit THEN
-      reply := 'replaced';
-      change := CASE WHEN holds_key THEN free_key ELSE 'none' END;
-    ELSE
-      reply := 'unknown';
-      change := 'insert_unknown';
-    END IF;
-
-  -- Usually a retry has taken the key over. But the handler may also have deleted its own user.
-  ELSIF NOT holds_key THEN
-    reply := CASE
-      WHEN key_state <> 'gone' AND NOT mark_was_refused THEN 'send'
-      WHEN status < 400 THEN 'replaced'
-      ELSE 'watch'
-    END;
-
-  -- The handler has had an effect, so it must not run again.
-  ELSIF key_state = 'marked' OR has_other_effect THEN
-    IF can_be_stored AND NOT has_failed THEN
-      reply := 'store';
-    ELSE
-      reply := 'send';
-      change := CASE WHEN has_failed THEN 'keep_unknown' ELSE 'keep_finished' END;
-    END IF;
-
-  -- From here on, the handler has had no effect. It can report a temporary error of the database
-  -- even with a 200, as GraphQL does.
-  ELSIF has_failed OR mark_was_refused OR response @? '$.sqlstates[*] ? (
-    @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")'
-  THEN
-    reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
-    change := 'keep_unmarked';
-
-  ELSIF can_be_stored AND (kind = 'success' OR kind = 'final_error' AND NOT claim ? 'is_form') THEN
-    reply := 'store';
-
-  ELSIF status < 400 OR claim ? 'replaced_draft' THEN
-    reply := 'send';
-    change := free_key;
-
-  ELSE
-    reply := 'watch';
-    change := 'keep_unmarked';
-  END IF;
-
-  -- A failure promises the client nothing, so we never replace it.
-  IF has_failed AND reply IN ('replaced', 'unknown') THEN
-    reply := 'watch';
-  END IF;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_decide_end IS
-'Internal: decides what becomes of the key and the response of an attempt, and changes nothing.';
-
--- Records the status of an attempt that has ended without a stored response. change is one of the
--- three results of idempotency_decide_end that begin with "keep".
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_keep_attempt(
-  keys regclass, claim jsonb, status integer, change text)
-RETURNS void
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  principal uuid := claim ->> 'principal_id';
-  id uuid := claim ->> 'key';
-  times jsonb;
-  expiry timestamptz;
-BEGIN
-  -- The SELECT is separate, because Citus refuses casts to timestamptz in an UPDATE.
-  EXECUTE format('SELECT response_body FROM %s WHERE principal_id = $1 AND key = $2', keys)
-  INTO times
-  USING principal, id;
-  expiry := CASE change
-    WHEN 'keep_unknown' THEN (times ->> 'keep_until')::timestamptz
-    -- No operator has to look at this key, so it expires with its ttl, but not within 24 hours.
-    WHEN 'keep_finished' THEN least((times ->> 'keep_until')::timestamptz,
-      greatest((times ->> 'expires_at')::timestamptz, clock_timestamp() + interval '24 hours'))
-    -- The row stays for takeover_after, so that a late write of the handler can still mark it.
-    WHEN 'keep_unmarked'
-    THEN clock_timestamp() + make_interval(secs => (claim ->> 'takeover_seconds')::integer)
-  END;
-  EXECUTE format($query$
-    UPDATE %s
-    SET response_status = $3, response_body = $4, expires_at = $5
-    WHERE principal_id = $1 AND key = $2$query$, keys)
-  USING principal, id, CASE change WHEN 'keep_unmarked' THEN 100 ELSE 101 END,
-    times || jsonb_build_object('first_status', status), expiry;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_keep_attempt IS
-'Internal: records the status of an attempt that has ended without a stored response.';
-
--- Carries out a result of idempotency_decide_end, and returns its reply.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_apply_end(
-  keys regclass, claim jsonb, response jsonb, decision record)
-RETURNS text
-LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  home regnamespace;
-  principal uuid;
-  id uuid;
-  status integer;
-  is_inserted boolean;
-BEGIN
-  IF decision.change = 'none' AND decision.warning IS NULL THEN
-    RETURN decision.reply;
-  END IF;
-  home := (SELECT relnamespace FROM pg_class WHERE oid = keys);
-  principal := claim ->> 'principal_id';
-  id := claim ->> 'key';
-  status := response ->> 'status';
-
-  IF decision.warning = 'lost_mark' THEN
-    RAISE WARNING 'the idempotency key of a request has lost its mark' USING
-      DETAIL = format('The request with the key %s of the principal %s has committed, '
-        'but its key was deleted, or a crash or a failover has lost that commit.', id, principal),
-      HINT = 'To lose no commit, leave synchronous_commit on, and use a synchronous standby.';
-  ELSIF decision.warning = 'settled_early' THEN
-    RAISE WARNING 'a request has ended after its idempotency key was resolved' USING
-      DETAIL = format('The request with the key %s of the principal %s has ended with the status '
-        '%s, and may have written since the operator looked.', id, principal, status),
-      HINT = 'Check its data again. idempotency_reopen_case takes a wrong response back.';
-  END IF;
-
-  CASE decision.change
-    WHEN 'none' THEN
-      NULL;
-    WHEN 'delete' THEN
-      EXECUTE format('DELETE FROM %s WHERE principal_id = $1 AND key = $2', keys)
-      USING principal, id;
-    WHEN 'restore_draft' THEN
-      EXECUTE format('SELECT %s.idempotency_end_form($1, $2, $3, $4, false, false, $5)', home)
-      USING keys, principal, id, status, claim ->> 'replaced_draft';
-    WHEN 'keep_unmarked', 'keep_finished', 'keep_unknown' THEN
-      EXECUTE format('SELECT %s.idempotency_keep_attempt($1, $2, $3, $4)', home)
-      USING keys, claim, status, decision.change;
-    WHEN 'insert_unknown' THEN
-      EXECUTE format('SELECT %s.idempotency_insert_unknown($1, $2)', home)
-      INTO is_inserted
-      USING keys, claim;
-      -- Only the INSERT can tell whether a retry has written first. Its response then counts.
-      IF NOT is_inserted AND decision.reply = 'unknown' THEN
-        RETURN 'replaced';
-      END IF;
-  END CASE;
-  RETURN decision.reply;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_apply_end IS
-'Internal: carries out the decision about the end of an attempt.';
-
--- The caller has locked the row of the attempt, and has_mark is null if there is no such row. Keep
--- this function a single expression without a SET clause, so that the planner can inline it.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_attempt(
-  keys regclass, claim jsonb, response jsonb, kind text, can_be_stored boolean, has_mark boolean)
-RETURNS text
-LANGUAGE sql VOLATILE CALLED ON NULL INPUT PARALLEL UNSAFE
-RETURN CASE
-  -- The usual end: a success after a write is stored, whatever else the library reports.
-  WHEN has_mark AND can_be_stored AND kind IN ('success', 'page') THEN 'store'
-  ELSE @extschema@.idempotency_apply_end(keys, claim, response, @extschema@.idempotency_decide_end(
-    CASE
-      WHEN has_mark THEN 'marked'
-      WHEN NOT has_mark THEN 'unmarked'
-      ELSE @extschema@.idempotency_find_key(keys, claim)
-    END,
-    claim, response, kind, can_be_stored))
-END;
-
-COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
-'Internal: decides what becomes of the key of an attempt with own commits.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_find_key,
-  @extschema@.idempotency_decide_end,
-  @extschema@.idempotency_keep_attempt,
-  @extschema@.idempotency_apply_end,
-  @extschema@.idempotency_end_attempt
-TO PUBLIC;
 -- Settles a key whose outcome is unknown. Release says that its request did not happen, resolve
--- says that it did, and reopen takes a wrong resolve back. sql/unknown_outcomes.sql finds such
+-- says that it did, and reopen takes a wrong resolve back. sql/operations/unknown_outcomes.sql finds such
 -- keys.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
@@ -7031,184 +6999,219 @@ TO PUBLIC;
 
 -- idempotency_install grants this function to idempotency_app.
 REVOKE ALL ON FUNCTION @extschema@.idempotency_resolve FROM PUBLIC;
--- What handle_once in C++, Go and Java calls before and after its callback: the two statements of
--- docs/messages.md, under the principal of messages, which the first message adds.
---
--- None of these functions sets search_path, because the application's triggers on our tables may
--- need the caller's. So the names of functions are qualified.
+-- idempotency_stats() reports the number and the size of the keys. Both installations have it.
 
--- Row-level security on our table reads app.principal. The application's policies may read it too,
--- so we change it only between these two functions. Each returns its argument, so that a call can
--- be nested between them, which fixes the order of the three.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_switch_principal(principal uuid)
-RETURNS uuid
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
+  OUT keys bigint,
+  OUT expired bigint,
+  OUT earliest_expiry timestamptz,
+  OUT table_bytes bigint,
+  OUT index_bytes bigint
+)
+LANGUAGE plpgsql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  earlier text := pg_catalog.current_setting('app.principal', true);
-  ignored text; -- an assignment takes less time than PERFORM
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  name regclass := home || '.idempotency_keys';
+  until timestamptz := now();
+  step interval := '5 minutes';
+  give_up_at timestamptz := clock_timestamp() + interval '2 seconds';
+  found bigint;
+  earliest timestamptz;
 BEGIN
-  ignored := pg_catalog.set_config('idempotency_claim.earlier_principal', earlier, true);
-  ignored := pg_catalog.set_config('app.principal', principal::text, true);
-  RETURN principal;
-END
-$$;
+  -- reltuples is negative until the first ANALYZE.
+  SELECT sum(CASE WHEN reltuples < 0 THEN pg_stat_get_live_tuples(oid) ELSE reltuples END),
+    sum(pg_table_size(oid)), sum(pg_indexes_size(oid))
+  INTO keys, table_bytes, index_bytes
+  FROM pg_class
+  WHERE relkind = 'r' AND (oid = name OR oid IN (SELECT relid FROM pg_partition_tree(name)));
+  expired := 0;
+  -- Count the expired keys backwards from now, in growing steps, as the cleanup does. An old
+  -- transaction keeps the index entries of deleted keys, which are slow to read. They are the
+  -- oldest entries, so we reach them last, and can give up between two steps.
+  WHILE until > '-infinity' LOOP
+    EXECUTE format(
+      'SELECT count(*), min(expires_at) FROM ('
+        'SELECT expires_at FROM %s WHERE expires_at > $1 AND expires_at <= $2 '
+        'ORDER BY expires_at LIMIT $3) AS k',
+      name)
+    INTO found, earliest
+    USING
+      CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END,
+      until,
+      greatest(10000 - expired, 1);
+    expired := least(expired + found, 10000);
+    earliest_expiry := coalesce(earliest, earliest_expiry);
+    until := CASE WHEN step < '1 year' THEN until - step ELSE '-infinity' END;
+    step := step * 2;
+    IF until > '-infinity' AND clock_timestamp() > give_up_at THEN
+      RAISE WARNING 'could not count the expired idempotency keys in time' USING
+        DETAIL = 'Their index is slow to read, as when an old transaction keeps many deleted keys.',
+        HINT = 'End that transaction, and run VACUUM on the table idempotency_keys.';
+      expired := CASE expired WHEN 10000 THEN expired END;
+      earliest_expiry := NULL;
+      EXIT;
+    END IF;
+  END LOOP;
 
-COMMENT ON FUNCTION @extschema@.idempotency_switch_principal IS
-'Internal: sets the principal for row-level security until idempotency_restore_principal.';
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore_principal(result text)
-RETURNS text
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-AS $$
-DECLARE
-  earlier text := pg_catalog.current_setting('idempotency_claim.earlier_principal');
-  ignored text;
-BEGIN
-  ignored := pg_catalog.set_config('app.principal', earlier, true);
-  RETURN result;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_restore_principal IS
-'Internal: undoes idempotency_switch_principal.';
-
--- The service's role may not read the table principals, but a stored key proves that its principal
--- is there. After a renaming of our schema, the name below may be another role's, so we say false.
--- Citus cannot run this query with a forced generic plan.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_keys(home regnamespace, principal uuid)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET enable_seqscan = off
-SET jit = off
-SET plan_cache_mode = auto
-AS $$
-BEGIN
-  IF home::oid IS DISTINCT FROM pg_catalog.to_regnamespace('@extschema@')::oid THEN
-    RETURN false;
-  END IF;
-  RETURN EXISTS (SELECT FROM @extschema@.idempotency_keys WHERE principal_id = principal);
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_has_keys IS
-'Internal: true only if a principal has a stored key.';
-
--- Only idempotency_open can add a principal for the service's role, so we open a request with a
--- random key. If the principal is there already, that claims the key, which we roll back.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_message_principal(home regnamespace, principal uuid)
-RETURNS uuid
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-AS $$
-DECLARE
-  request jsonb := pg_catalog.jsonb_build_object(
-    'user', principal, 'key', pg_catalog.gen_random_uuid(), 'key_format', 'uuid',
-    'action', 'messages', 'fingerprint', pg_catalog.repeat('0', 64));
-  lock_timeout text := pg_catalog.current_setting('lock_timeout');
-  wait_timeout interval;
-  -- The extension lacks this function. The caller may be unable to read pg_extension.
-  is_extension boolean :=
-    pg_catalog.to_regproc(pg_catalog.format('%s.idempotency_has_principal', home)) IS NULL;
-  is_there boolean;
-  opened record;
-BEGIN
-  -- After that claim, the extension would treat the consumer as an HTTP handler, which must not
-  -- write after its rollback. So it first looks up an unused key, which gives a 401 without the
-  -- principal. The SQL-only installation has no such rule, and cannot always see its principals.
-  IF is_extension THEN
-    EXECUTE pg_catalog.format(
-      'SELECT status IS NULL FROM %s.idempotency_find_request($1, $2)', home)
-    INTO is_there
-    USING principal, text '00000000-0000-7000-8000-000000000000';
-    IF is_there THEN
-      RETURN principal;
+  -- Citus keeps the rows in shards, so we add up the shards. The two IFs are nested, because a
+  -- query on pg_dist_partition cannot be planned without Citus.
+  IF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    IF EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = name) THEN
+      SELECT sum(greatest(sizes[1], 0)), sum(sizes[2]), sum(sizes[3])
+      INTO keys, table_bytes, index_bytes
+      FROM run_command_on_shards(name, -- a Citus worker has its own search path, so qualify names
+        'SELECT ARRAY[reltuples::pg_catalog.int8, '
+          'pg_catalog.pg_table_size(oid), pg_catalog.pg_indexes_size(oid)] '
+        'FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) %L::pg_catalog.regclass',
+        parallel => false) AS shard,
+        CAST(shard.result AS bigint[]) AS sizes;
     END IF;
   END IF;
-  -- The first message's row in principals is invisible until that message commits.
-  IF lock_timeout = '0' THEN
-    EXECUTE pg_catalog.format('SELECT %s.idempotency_setting($1)', home)
-    INTO wait_timeout
-    USING text 'wait_timeout';
-    PERFORM pg_catalog.set_config(
-      'lock_timeout', pg_catalog.ceil(1000 * extract(epoch FROM wait_timeout))::text, true);
-  END IF;
-  BEGIN
-    EXECUTE pg_catalog.format('SELECT * FROM %s.idempotency_open($1)', home)
-    INTO opened
-    USING request;
-    IF opened.next = 'run' THEN
-      RAISE SQLSTATE 'IK000';
-    END IF;
-  EXCEPTION WHEN SQLSTATE 'IK000' THEN
-    NULL;
-  WHEN lock_not_available THEN
-    RAISE SQLSTATE 'IK001' USING
-      MESSAGE = 'the first message of this database is still running',
-      DETAIL = 'All messages share a row in principals, which its transaction is adding.',
-      HINT = 'Roll back, and handle this message again later.';
+END
+$$;
+
+-- idempotency_install grants the function to idempotency_worker.
+REVOKE ALL ON FUNCTION @extschema@.idempotency_stats FROM PUBLIC;
+-- Schedules the cleanup as a job of pg_cron. Both installations have this function.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup()
+RETURNS bigint
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- Our schema's name was written into this function at installation. The extension's schema can be
+  -- renamed later, so we ask pg_extension first.
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
+  cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
+  cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
+  -- Few roles may read cron.database_name, but every role may ask whether pg_cron has defined it.
+  cron_is_loaded boolean := 'NO_SHOW_ALL' <> ALL (pg_settings_get_flags('cron.database_name'));
+  -- pg_cron accepts a schedule in seconds since version 1.5. If it is installed in another
+  -- database, we assume the version that the server offers.
+  has_seconds boolean := string_to_array(
+    substring(
+      coalesce(
+        cron_version,
+        (SELECT default_version FROM pg_available_extensions WHERE name = 'pg_cron'),
+        '1.5')
+      FROM '^[0-9.]+'),
+    '.')::integer[] >= '{1,5}';
+  seconds integer;
+  schedule text;
+  job bigint;
+BEGIN
+  EXECUTE format(
+    'SELECT extract(epoch FROM %s.idempotency_setting(''cleanup_interval''::text)::interval)', home)
+  INTO seconds;
+  schedule := CASE
+    WHEN seconds < 60 AND has_seconds THEN seconds || ' seconds'
+    WHEN seconds = 86400 THEN '0 0 * * *'
+    WHEN seconds % 3600 = 0 AND 86400 % seconds = 0 THEN format('0 */%s * * *', seconds / 3600)
+    WHEN seconds % 60 = 0 AND 3600 % seconds = 0 THEN format('*/%s * * * *', seconds / 60)
   END;
-  IF opened.status = 401 THEN
-    RAISE foreign_key_violation USING
-      MESSAGE = pg_catalog.format('messages need a row with the id %s in principals', principal),
-      DETAIL = 'It could not be added, because that table belongs to the application.',
-      HINT = 'Insert it once, with the values that your table requires. See docs/messages.md.';
+  IF schedule IS NULL THEN
+    RAISE 'idempotency.cleanup_interval has no cron schedule' USING
+      ERRCODE = 'invalid_parameter_value',
+      DETAIL = format('It is %s seconds.', seconds),
+      HINT = CASE WHEN has_seconds THEN 'Set it to 1 to 59 seconds,' ELSE 'Set it to' END ||
+        ' a number of minutes that divides an hour, or a number of hours that divides a day.';
   END IF;
-  PERFORM pg_catalog.set_config('lock_timeout', lock_timeout, true);
-  RETURN principal;
+  IF cron_version IS NULL THEN
+    RAISE 'extension pg_cron is not installed in this database' USING
+      ERRCODE = 'undefined_object',
+      DETAIL = 'The scheduled cleanup is a job of pg_cron. '
+        'CALL idempotency_cleanup() works without it. '
+        'The job logs in like a client, so give its role a password, and put that into the '
+        '.pgpass of the server''s system user: see docs/setup.md#delete-expired-keys. '
+        'After you have scheduled a job, confirm its first run in cron.job_run_details.',
+      HINT = CASE
+        -- Whoever controls our schema decides what the job runs, so it must not be a superuser's.
+        WHEN cron_database = current_database() THEN
+          'As a superuser, run: CREATE EXTENSION pg_cron; A login that dumps this database then '
+          'needs BYPASSRLS. Call this function again as a restricted member of idempotency_worker.'
+        WHEN cron_is_loaded THEN format(
+          'Choose a member of idempotency_worker that is not a superuser, and schedule its job in '
+            'the database %s. The schedule is %L, and the command is %L.',
+          coalesce(quote_ident(cron_database), 'that cron.database_name names, usually postgres'),
+          schedule, command)
+        ELSE format(
+          'Install postgresql-%s-cron, add pg_cron to shared_preload_libraries, '
+            'and restart the server. Then call this function again.',
+          current_setting('server_version_num')::integer / 10000)
+      END;
+  END IF;
+  IF NOT has_schema_privilege('cron', 'USAGE') THEN
+    RAISE 'permission denied for schema cron' USING
+      ERRCODE = 'insufficient_privilege',
+      HINT = format('If %I may schedule jobs, let a superuser grant it USAGE on that schema.',
+        CURRENT_USER);
+  END IF;
+  IF NOT (SELECT rolcanlogin FROM pg_roles WHERE rolname = CURRENT_USER) THEN
+    RAISE 'role "%" cannot log in', CURRENT_USER USING
+      ERRCODE = 'object_not_in_prerequisite_state',
+      DETAIL = 'pg_cron runs a job in a session of the role that scheduled it.',
+      HINT = 'Schedule the cleanup as a role with LOGIN that is a member of idempotency_worker.';
+  END IF;
+  -- Remove an old job that is switched off or runs in another database, because cron.schedule would
+  -- leave it that way.
+  PERFORM cron.unschedule(jobid)
+  FROM cron.job
+  WHERE jobname = 'idempotency_cleanup'
+  AND username = CURRENT_USER
+  AND NOT (active AND database = current_database());
+  job := cron.schedule('idempotency_cleanup', schedule, command);
+
+  -- An ordinary role can read neither pg_cron's settings nor pg_hba.conf, so only a run can tell.
+  RAISE NOTICE 'the cleanup is scheduled, but only a run shows whether its job can log in' USING
+    DETAIL = format('By default, pg_cron connects as %I, '
+      'and has no password but those in the .pgpass of the server''s system user.', CURRENT_USER),
+    HINT = format('In %s seconds, look for "succeeded": SELECT status, return_message '
+      'FROM cron.job_run_details WHERE jobid = %s ORDER BY runid DESC LIMIT 5;', seconds, job);
+  RETURN job;
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_add_message_principal IS
-'Internal: adds the principal of messages if it is missing, or raises an error that names it.';
+-- idempotency_install grants the function to idempotency_worker.
+REVOKE ALL ON FUNCTION @extschema@.idempotency_schedule_cleanup FROM PUBLIC;
+-- The view of the requests that wait for a key.
 
--- The next two bodies are standard SQL (RETURN), so PostgreSQL resolves their names at creation,
--- and they survive a renaming of our schema. Each is a single expression, which the planner puts
--- into the caller's statement. A subquery would be planned again at every call.
---
--- We read the outcome through JSON, because (...).outcome would depend on a column of the result's
--- type in the SQL-only installation. Citus takes that for a cycle, and refuses every GRANT.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_message(
-  key uuid, consumer text, payload_sha256 bytea, ttl interval)
-RETURNS text
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
-RETURN @extschema@.idempotency_restore_principal(pg_catalog.row_to_json(
-  @extschema@.idempotency_begin(
-    CASE
-      WHEN @extschema@.idempotency_has_keys('@extschema@'::pg_catalog.regnamespace,
-        @extschema@.idempotency_switch_principal(
-          @extschema@.idempotency_key(VARIADIC ARRAY['messages'])))
-      THEN @extschema@.idempotency_key(VARIADIC ARRAY['messages'])
-      ELSE @extschema@.idempotency_add_message_principal('@extschema@'::pg_catalog.regnamespace,
-        @extschema@.idempotency_key(VARIADIC ARRAY['messages']))
-    END,
-    key, consumer, payload_sha256, ttl)
-  ) ->> text 'outcome');
+CREATE OR REPLACE VIEW @extschema@.idempotency_waiting WITH (security_invoker = true) AS
+SELECT
+  waiting.pid,
+  activity.usename AS role,
+  activity.application_name,
+  activity.client_addr,
+  waiting.waitstart AS waiting_since,
+  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by,
+  activity.query
+FROM pg_catalog.pg_locks AS waiting
+JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
+WHERE NOT waiting.granted
+AND activity.datname = pg_catalog.current_database()
+-- With Citus, a wait for a key has the lock type userlock. Otherwise it is a wait for the
+-- transaction that holds the key. The waiting session then has no transaction id of its own yet,
+-- because the claim is its first write.
+AND (waiting.locktype = 'userlock'
+  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL)
+AND EXISTS (
+  SELECT FROM pg_catalog.pg_locks AS used
+  JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
+  WHERE used.pid = waiting.pid
+);
 
-COMMENT ON FUNCTION @extschema@.idempotency_begin_message IS
-'Internal: claims the key of a message, and returns the outcome of idempotency_begin.';
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_complete_message(key uuid)
-RETURNS text
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
-RETURN @extschema@.idempotency_restore_principal(
-  @extschema@.idempotency_complete(
-    @extschema@.idempotency_switch_principal(
-      @extschema@.idempotency_key(VARIADIC ARRAY['messages'])),
-    key, 204)::text);
-
-COMMENT ON FUNCTION @extschema@.idempotency_complete_message IS
-'Internal: completes the key of a message, and returns null.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_switch_principal,
-  @extschema@.idempotency_restore_principal,
-  @extschema@.idempotency_has_keys,
-  @extschema@.idempotency_add_message_principal,
-  @extschema@.idempotency_begin_message,
-  @extschema@.idempotency_complete_message
-TO PUBLIC;
+COMMENT ON VIEW @extschema@.idempotency_waiting IS
+'Each row is a session of this database that waits in `idempotency_begin`, with the sessions '
+'that block it.';
 -- The COMMENT ON statements of the public routines that each installation implements in its own
 -- way. All other routines have their comment below their definition. docs/sql.md is generated from
 -- the comments.

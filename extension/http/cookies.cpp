@@ -1,4 +1,4 @@
-// Calls the functions of sql/cookies.sql.
+// Calls the functions of sql/requests/cookies.sql.
 #include "http/cookies.hpp"
 
 #include "http/protocol.hpp"

@@ -1,4 +1,4 @@
-// Handles the keys of handlers with own commits. sql/own_commits.sql has the rules.
+// Handles the keys of handlers with own commits. sql/requests/own_commits.sql has the rules.
 #pragma once
 
 #include <cstdint>

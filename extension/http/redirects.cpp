@@ -1,4 +1,4 @@
-// Calls the functions of sql/redirects.sql.
+// Calls the functions of sql/requests/redirects.sql.
 #include "http/redirects.hpp"
 
 namespace idempotency::redirects {

@@ -1,4 +1,4 @@
-// The key of a request that has followed a stored 307 or 308. sql/redirects.sql has the rules.
+// The key of a request that has followed a stored 307 or 308. sql/requests/redirects.sql has the rules.
 #pragma once
 
 #include <optional>

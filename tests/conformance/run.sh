@@ -112,7 +112,7 @@ case ${1:-} in
     tests/support/pgbouncer.sh stop "$work/p"
     ;;
   portable)
-    # With the functions of sql/portable.sql, through a transaction pooler.
+    # With the functions of sql/portable, through a transaction pooler.
     pooled=$(tests/support/pgbouncer.sh start "$work/p" "$database")
     conforms '*' "$build/orders_server" --conninfo "$pooled dbname=orders" --listen 127.0.0.1:0 --http httplib --demo --threads 64 --transaction-pooler
     tests/support/pgbouncer.sh stop "$work/p"

@@ -300,7 +300,7 @@ test_that the_template_keeps_the_installation_that_it_finds is 0 "$database" "$h
 
 # Without its list of objects, only the functions and types tell that this is an installation.
 finds() { # KIND
-  diff <(echo "$1") <(sql "$database" "SET idempotency_migrate.new_schema = ''" BEGIN '\i sql/migrate/find.sql' \
+  diff <(echo "$1") <(sql "$database" "SET idempotency_migrate.new_schema = ''" BEGIN '\i sql/installer/find.sql' \
     'SHOW idempotency_migrate.installed')
 }
 next_database

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
-# tell a partitioned table apart), and portable (all, with sql/portable.sql).
+# tell a partitioned table apart), and portable (all, with sql/portable).
 # schema runs some in a schema of their own, and random compares the installations and the versions on generated calls.
 # SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
 . "$(dirname "$0")/../support/lib.sh"

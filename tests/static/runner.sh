@@ -70,7 +70,7 @@ test_that 'a run that leaves out everything is no success' ends_with 2 '^leaving
 mkdir "$work/basics"
 for program in bash cat cut dirname make nproc readlink sed sha256sum tee; do ln -s "$(command -v "$program")" "$work/basics"; done
 in_archive() { env --chdir="$work/archive" PATH="$work/basics" "$@"; }
-echo '-- a new line' >>"$work/archive/sql/shared.sql"
+echo '-- a new line' >>"$work/archive/sql/requests/effects.sql"
 test_that 'a stale schema.sql is seen' ends_with 2 'schema.sql is stale; run: make schema' make -C "$work/archive" codegen-check
 test_that 'make schema needs only bash' finds_nothing in_archive make schema
 for file in node python/pg_idempotency ruby; do

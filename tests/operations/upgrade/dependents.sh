@@ -3,7 +3,7 @@
 # SQL-only installation keeps them, and replaces the functions in place.
 . "$(dirname "$0")/../../support/lib.sh"
 
-version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/extension/pg_idempotency.control)
 install_released() { # VERSION
   database=shop_${1/./_}
   new_database "$database"

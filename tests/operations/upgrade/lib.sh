@@ -3,7 +3,7 @@
 . "$(dirname "${BASH_SOURCE[0]}")/../../support/lib.sh"
 
 PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
-version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/extension/pg_idempotency.control)
 principal="'01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa'"
 key() { echo "01890a5d-ac96-7b7c-8f89-37c3d0a6c00$1"; }
 begin="SELECT outcome FROM idempotency_begin($principal, '$(key 9)', 'a', sha256('x'))"

@@ -1,4 +1,4 @@
--- What becomes of a key and its response when an attempt ends. sql/end_attempt.sql explains the words.
+-- What becomes of a key and its response when an attempt ends. sql/requests/end_attempt.sql explains the words.
 \pset footer off
 CREATE FUNCTION decide(key_state text, status integer, facts text, OUT change text, OUT reply text, OUT warning text)
 LANGUAGE sql AS $$

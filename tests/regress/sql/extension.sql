@@ -1,4 +1,4 @@
--- Only the extension does this. The functions of sql/portable.sql have other messages, or cannot do it.
+-- Only the extension does this. The functions of sql/portable have other messages, or cannot do it.
 \a \t
 SELECT try(statement) FROM (VALUES
   ($$SELECT idempotency_begin('00000000-0000-7000-8000-000000000001', key(1), 'x', sha256('x'), at => '294276-12-31 23:59:59+00')$$),

@@ -341,7 +341,7 @@ BEGIN
     fits, has_token, has_response, means_all, means_ids, has_ids);
   -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row.
   -- An unfinished request needs its times and the results of its steps. And a request's path has to
-  -- match that of its steps, because that keeps a client from reading them (see sql/labels.sql).
+  -- match that of its steps, because that keeps a client from reading them (see sql/requests/labels.sql).
   can_change := format($sql$
     k.state = 'completed' AND abs(k.response_status) NOT IN (102, 307, 308)
     AND NOT EXISTS (

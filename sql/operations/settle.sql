@@ -1,5 +1,5 @@
 -- Settles a key whose outcome is unknown. Release says that its request did not happen, resolve
--- says that it did, and reopen takes a wrong resolve back. sql/unknown_outcomes.sql finds such
+-- says that it did, and reopen takes a wrong resolve back. sql/operations/unknown_outcomes.sql finds such
 -- keys.
 
 CREATE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)

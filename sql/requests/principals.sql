@@ -1,48 +1,4 @@
--- Small functions and a view that are the same in the extension and in the SQL-only installation.
--- PostgreSQL, or migrations/migrate, replaces the placeholder extschema with the name of our
--- schema.
-
-CREATE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
-RETURNS boolean
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off
-SET jit = off
-AS $$
-BEGIN
-  -- A write leaves a lock on its table until the commit or rollback, so we look for such locks.
-  -- Every mode counts as a write except AccessShareLock (SELECT) and RowShareLock (SELECT FOR
-  -- UPDATE).
-  --
-  -- On the table of keys, only RowShareLock counts, because the libraries of version 1.2 report the
-  -- effect of a step by locking the step's row. A write lock there proves nothing, because our own
-  -- claim has taken it.
-  PERFORM FROM pg_locks
-  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
-  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
-  AND NOT EXISTS (
-    SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't')
-    -- OFFSET 0 makes the planner look up pg_class once for each lock, and not join all of it.
-    OFFSET 0);
-  IF FOUND OR NOT current_setting('track_counts')::boolean THEN
-    RETURN true;
-  END IF;
-  -- PostgreSQL releases the lock on a system catalog right after writing to it, so pg_locks misses
-  -- such a write. We look at the statistics instead. Catalogs have OIDs below 16384.
-  RETURN EXISTS (
-    SELECT FROM pg_class
-    WHERE oid < 16384 AND relkind = 'r'
-    AND pg_stat_get_xact_tuples_inserted(oid)
-      + pg_stat_get_xact_tuples_updated(oid)
-      + pg_stat_get_xact_tuples_deleted(oid) > 0);
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
-'Internal: false if this transaction has surely kept no write outside of the table of keys, so '
-'that its page need not be stored.';
-
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_may_have_written TO PUBLIC;
+-- Adds the principal of a request, which is the owner of its key.
 
 CREATE FUNCTION @extschema@.idempotency_add_principal(id uuid)
 RETURNS boolean
@@ -139,31 +95,3 @@ GRANT EXECUTE ON FUNCTION
   @extschema@.idempotency_own_principals(),
   @extschema@.idempotency_adds_as_owner()
 TO PUBLIC;
-
-CREATE VIEW @extschema@.idempotency_waiting WITH (security_invoker = true) AS
-SELECT
-  waiting.pid,
-  activity.usename AS role,
-  activity.application_name,
-  activity.client_addr,
-  waiting.waitstart AS waiting_since,
-  pg_catalog.pg_blocking_pids(waiting.pid) AS blocked_by,
-  activity.query
-FROM pg_catalog.pg_locks AS waiting
-JOIN pg_catalog.pg_stat_activity AS activity ON activity.pid = waiting.pid
-WHERE NOT waiting.granted
-AND activity.datname = pg_catalog.current_database()
--- With Citus, a wait for a key has the lock type userlock. Otherwise it is a wait for the
--- transaction that holds the key. The waiting session then has no transaction id of its own yet,
--- because the claim is its first write.
-AND (waiting.locktype = 'userlock'
-  OR waiting.locktype = 'transactionid' AND activity.backend_xid IS NULL)
-AND EXISTS (
-  SELECT FROM pg_catalog.pg_locks AS used
-  JOIN pg_catalog.pg_class AS keys ON keys.oid = used.relation AND keys.relname = 'idempotency_keys'
-  WHERE used.pid = waiting.pid
-);
-
-COMMENT ON VIEW @extschema@.idempotency_waiting IS
-'Each row is a session of this database that waits in `idempotency_begin`, with the sessions '
-'that block it.';

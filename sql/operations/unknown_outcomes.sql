@@ -1,5 +1,5 @@
 -- Defines, lists, counts and prolongs the keys whose outcome is unknown, which are the open cases.
--- sql/own_commits.sql describes the row of such a key, and sql/settle.sql settles it.
+-- sql/requests/own_commits.sql describes the row of such a key, and sql/operations/settle.sql settles it.
 
 -- Returns the state of a key in progress:
 --

@@ -1,6 +1,6 @@
 -- Handles an attempt whose mark was lost. A crash can lose an asynchronous commit, and a failover
 -- can lose any commit that the standby had not received. If a library has seen the mark of its
--- attempt commit, and the key has no mark, the handler's write is gone too. sql/own_commits.sql
+-- attempt commit, and the key has no mark, the handler's write is gone too. sql/requests/own_commits.sql
 -- describes the row of an attempt.
 
 -- Makes the key of such an attempt an unknown outcome, as after a 500. Returns false if a retry has

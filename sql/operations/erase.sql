@@ -55,7 +55,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 --                       has passed since its latest step began. A request between two steps looks
 --                       the same as one that was given up, so we can only go by the time.
 --   a 307 or 308        stays with the request that has followed it, because a retry finds that
---                       request only through the redirect. See sql/redirects.sql.
+--                       request only through the redirect. See sql/requests/redirects.sql.
 CREATE FUNCTION @extschema@.idempotency_erase_keys(
   home regnamespace, principal uuid, requests uuid[], OUT erased bigint, OUT kept bigint)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE

@@ -1,7 +1,7 @@
 -- Ends an attempt with own commits. This decides whether a write can be repeated, so it is done in
 -- three parts: idempotency_find_key reads, idempotency_decide_end decides without touching a table,
 -- and idempotency_apply_end writes. tests/regress/expected/end_decision.out has the decision as a
--- table, and sql/own_commits.sql describes the row of an attempt.
+-- table, and sql/requests/own_commits.sql describes the row of an attempt.
 
 -- Says what has become of a key that no longer belongs to its attempt:
 --
@@ -29,7 +29,7 @@ BEGIN
     END
     FROM %s
     WHERE principal_id = $1 AND key = $2
-    AND created_at IN ($3, $3 + interval '1 microsecond') -- see sql/lost_mark.sql
+    AND created_at IN ($3, $3 + interval '1 microsecond') -- see sql/requests/lost_mark.sql
     $query$, keys)
   INTO key_state
   USING principal, (claim ->> 'key')::uuid, (claim ->> 'created_at')::timestamptz;
