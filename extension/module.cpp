@@ -1,11 +1,11 @@
 // PostgreSQL calls this when it loads the library. Each SQL function is defined by PG_ENTRY in the file of its name.
-#include "pg/server.hpp"
-#include "citus.hpp"
 #include "deferred.hpp"
 #include "http/async_claim.hpp"
 #include "http/write_after_rollback.hpp"
+#include "keys/citus.hpp"
+#include "keys/started_keys.hpp"
+#include "pg/server.hpp"
 #include "settings.hpp"
-#include "started_keys.hpp"
 
 extern "C" {
 

@@ -5,7 +5,7 @@
 #include <array>
 #include <optional>
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 #include "pg/as_owner.hpp"
 #include "settings.hpp"
 

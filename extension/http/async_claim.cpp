@@ -4,8 +4,8 @@
 
 #include <algorithm>
 
-#include "citus.hpp"
-#include "key_table.hpp"
+#include "keys/citus.hpp"
+#include "keys/key_table.hpp"
 #include "pg/boundary.hpp"
 
 namespace idempotency::async_claim {

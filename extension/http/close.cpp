@@ -3,18 +3,18 @@
 #include <string>
 #include <vector>
 
-#include "complete.hpp"
 #include "http/cookies.hpp"
 #include "http/effect.hpp"
 #include "http/end_request.hpp"
-#include "labels.hpp"
-#include "pg/encoding.hpp"
-#include "pg/subtransaction.hpp"
+#include "http/labels.hpp"
 #include "http/own_commits.hpp"
 #include "http/protocol.hpp"
 #include "http/redirects.hpp"
 #include "http/refusals.hpp"
 #include "http/write_after_rollback.hpp"
+#include "keys/complete.hpp"
+#include "pg/encoding.hpp"
+#include "pg/subtransaction.hpp"
 #include "sqlstates.hpp"
 
 namespace idempotency::protocol {

@@ -4,7 +4,7 @@
 #include <string>
 
 #include "http/http_response.hpp"
-#include "http/json_argument.hpp"
+#include "json/json_argument.hpp"
 
 namespace idempotency::cookies {
 

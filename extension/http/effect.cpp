@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <span>
 
-#include "citus.hpp"
+#include "keys/citus.hpp"
 
 namespace idempotency::effect {
 namespace {

@@ -2,7 +2,7 @@
 // An HTML page or a redirect is stored only after an effect, and otherwise leaves the key free.
 #pragma once
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 
 namespace idempotency::effect {
 

@@ -7,7 +7,7 @@
 #include <string>
 #include <string_view>
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 
 namespace idempotency {
 

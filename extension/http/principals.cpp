@@ -1,7 +1,7 @@
 // Looks a principal up as the foreign key of idempotency_keys would, but without locking its row, and adds principals.
 #include "http/principals.hpp"
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 #include "pg/as_owner.hpp"
 #include "pg/spi.hpp"
 #include "pg/subtransaction.hpp"

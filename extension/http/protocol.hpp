@@ -6,9 +6,9 @@
 #include <string>
 #include <string_view>
 
-#include "begin.hpp"
 #include "http/http_response.hpp"
-#include "http/json_argument.hpp"
+#include "json/json_argument.hpp"
+#include "keys/begin.hpp"
 
 namespace idempotency::protocol {
 

@@ -3,7 +3,7 @@
 
 #include <optional>
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 
 namespace idempotency::redirects {
 

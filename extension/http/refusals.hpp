@@ -5,9 +5,9 @@
 #include <optional>
 #include <string_view>
 
-#include "begin.hpp"
 #include "core/key.hpp"
 #include "http/http_response.hpp"
+#include "keys/begin.hpp"
 
 namespace idempotency {
 

@@ -8,7 +8,7 @@
 #include <string>
 #include <string_view>
 
-#include "begin.hpp"
+#include "keys/begin.hpp"
 
 namespace idempotency::labels {
 

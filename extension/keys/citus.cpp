@@ -1,5 +1,5 @@
 // Reads the catalogs of Citus and the locks of the local PostgreSQL server. This file calls no code of Citus.
-#include "citus.hpp"
+#include "keys/citus.hpp"
 
 #include <span>
 #include <string>

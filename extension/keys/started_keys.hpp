@@ -2,7 +2,7 @@
 // Called by begin and complete. The server reports savepoints, COMMIT and ROLLBACK.
 #pragma once
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 
 namespace idempotency::started_keys {
 

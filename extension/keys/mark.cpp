@@ -1,8 +1,8 @@
 // idempotency_mark: records in the row of a key that a handler with own commits has written.
 // sql/requests/own_commits.sql describes the row.
-#include "mark.hpp"
+#include "keys/mark.hpp"
 
-#include "citus.hpp"
+#include "keys/citus.hpp"
 #include "pg/as_owner.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"

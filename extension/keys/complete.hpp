@@ -2,7 +2,7 @@
 // Used by request.
 #pragma once
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 
 namespace idempotency {
 

@@ -1,6 +1,6 @@
 // The table idempotency_keys: the statements for one key, and what their errors mean.
 // Called by begin, complete and request.
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 
 #include <algorithm>
 #include <charconv>
@@ -8,11 +8,11 @@
 #include <memory>
 #include <utility>
 
+#include "keys/table_additions.hpp"
 #include "pg/arguments.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"
-#include "table_additions.hpp"
 
 namespace idempotency {
 namespace {

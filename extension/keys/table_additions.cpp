@@ -1,6 +1,6 @@
 // Compares our two tables with what the installation creates. It reads the server's caches and runs no query, because
 // a query under REPEATABLE READ or SERIALIZABLE would miss what was added since the transaction began.
-#include "table_additions.hpp"
+#include "keys/table_additions.hpp"
 
 #include <algorithm>
 #include <optional>

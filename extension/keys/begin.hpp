@@ -2,7 +2,7 @@
 // Used by complete, request, open and close.
 #pragma once
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 #include "pg/arguments.hpp"
 
 namespace idempotency {

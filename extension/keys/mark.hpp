@@ -1,7 +1,7 @@
 // The option mark_first of idempotency_open, which claims and marks a key in one transaction, before the handler runs.
 #pragma once
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 
 namespace idempotency {
 

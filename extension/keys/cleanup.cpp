@@ -3,7 +3,7 @@
 #include <string>
 #include <vector>
 
-#include "key_table.hpp"
+#include "keys/key_table.hpp"
 #include "pg/as_owner.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"

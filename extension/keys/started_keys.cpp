@@ -1,6 +1,6 @@
 // The keys that this transaction started, kept right across savepoints, and the check before COMMIT.
 // Called by begin and complete, and by the server's transaction callbacks.
-#include "started_keys.hpp"
+#include "keys/started_keys.hpp"
 
 #include <algorithm>
 #include <list>

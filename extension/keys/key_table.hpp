@@ -6,9 +6,9 @@
 #include <optional>
 #include <string>
 
-#include "citus.hpp"
 #include "core/uuid.hpp"
-#include "key_row.hpp"
+#include "keys/citus.hpp"
+#include "keys/key_row.hpp"
 #include "pg/spi.hpp"
 
 namespace idempotency {

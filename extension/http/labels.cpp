@@ -1,5 +1,5 @@
 // Calls the functions of sql/requests/labels.sql. A label is a prefix of the column action, such as "(draft) ".
-#include "labels.hpp"
+#include "http/labels.hpp"
 
 #include <cstring>
 

@@ -1,13 +1,13 @@
 // idempotency_complete and idempotency_save_final: store the final response of a request.
-#include "complete.hpp"
+#include "keys/complete.hpp"
 
 #include <string>
 
-#include "begin.hpp"
 #include "core/final_status.hpp"
+#include "keys/begin.hpp"
+#include "keys/started_keys.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"
-#include "started_keys.hpp"
 
 namespace idempotency {
 namespace {

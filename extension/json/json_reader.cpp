@@ -4,7 +4,7 @@
 // numbers and sorts members in another order.
 //
 // Any allocation here can raise a PostgreSQL error, which is a longjmp, so no object in this file has a destructor.
-#include "http/json_reader.hpp"
+#include "json/json_reader.hpp"
 
 #include <algorithm>
 #include <charconv>

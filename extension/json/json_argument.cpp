@@ -1,5 +1,5 @@
 // Reads and checks the members of an SQL argument that is a JSON object.
-#include "http/json_argument.hpp"
+#include "json/json_argument.hpp"
 
 #include <algorithm>
 

@@ -2,12 +2,12 @@
 // idempotency_end_with_headers. They share their rules with idempotency_open and idempotency_close.
 #include <string>
 
-#include "begin.hpp"
 #include "core/key.hpp"
 #include "http/end_request.hpp"
-#include "labels.hpp"
+#include "http/labels.hpp"
 #include "http/principals.hpp"
 #include "http/refusals.hpp"
+#include "keys/begin.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"
 

@@ -1,14 +1,14 @@
 // idempotency_begin: claims a key for this transaction, or says what happened to it. The primary key of the table is the lock.
-#include "begin.hpp"
+#include "keys/begin.hpp"
 
 #include <algorithm>
 #include <string>
 #include <utility>
 
+#include "keys/started_keys.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"
-#include "started_keys.hpp"
 
 namespace idempotency {
 namespace {
