@@ -68,7 +68,6 @@ $$;
 SET LOCAL idempotency_migrate.switch = 'false';
 SET LOCAL idempotency_migrate.changes = '';
 SET LOCAL idempotency_migrate.version = '2.0';
-SET LOCAL idempotency_migrate.portable_hash = '4f45a9e9b13f2d93111aadc03304f3aa3e87a8d41683a483cd4078f2c845c998';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- Creates our tables. They are not members of the extension, so that dumps include their rows.
 
@@ -519,16 +518,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_install IS
 'Creates the tables in the functions'' schema, and the roles `idempotency_app` and '
 '`idempotency_worker` with their privileges. You can run it again, because it adds only what is '
 'missing. Returns a row per change. Example: SELECT idempotency_install();';
-
--- Every role may call these functions, because they run with the privileges of their caller.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_install,
-  @extschema@.idempotency_install_revoke,
-  @extschema@.idempotency_install_tables,
-  @extschema@.idempotency_install_roles,
-  @extschema@.idempotency_install_grants,
-  @extschema@.idempotency_install_warnings
-TO PUBLIC;
 -- The start of the SQL-only installation. It creates the tables before the functions, because it
 -- puts a trigger on the table of keys.
 SELECT @extschema@.idempotency_install_tables('@extschema@'::regnamespace);
@@ -1133,17 +1122,9 @@ BEGIN
   RETURN encode(substr(hash, 1, 16), 'hex')::uuid;
 END
 $$;
-
--- Everybody may execute the following functions, because each is a trigger or has only its caller's
--- privileges on the tables. We grant that explicitly, because a database's default privileges may
--- withhold EXECUTE from PUBLIC.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
-  @extschema@.idempotency_is_uuid, @extschema@.idempotency_read_setting, @extschema@.idempotency_time_in, @extschema@.idempotency_require_in_time, @extschema@.idempotency_place,
-  @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
-  @extschema@.idempotency_check_completed, @extschema@.idempotency_setting_is TO PUBLIC;
-REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;
 -- Defines, lists, counts and prolongs the keys whose outcome is unknown, which are the open cases.
--- sql/requests/own_commits.sql describes the row of such a key, and sql/operations/settle.sql settles it.
+-- sql/requests/own_commits.sql describes the row of such a key, and sql/operations/settle.sql
+-- settles it.
 
 -- Returns the state of a key in progress:
 --
@@ -1351,17 +1332,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases IS
 'Keeps each open case for at least `ttl` from now, and returns their number. Reads the whole '
 'table. Example: SELECT idempotency_prolong_cases(''30 days'');';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_state_of_attempt,
-  @extschema@.idempotency_unknown_outcomes,
-  @extschema@.idempotency_silent_since,
-  @extschema@.idempotency_count_open_cases,
-  @extschema@.idempotency_read_key,
-  @extschema@.idempotency_prolong_cases
-TO PUBLIC;
 -- Finds a request by its user and key, as given in a support ticket, and says what has become of
 -- it.
 --
@@ -1524,10 +1494,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_read_request IS
 'Internal: the part of idempotency_lookup that both installations share.';
-
--- It is safe to let every role call this function, because it runs with the caller's privileges, so
--- the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_read_request TO PUBLIC;
 -- Finds and removes stored secrets. If a route returns a token, and lacks the rule one_time_secret,
 -- we store that token with the response, even if the application never stores it.
 --
@@ -1869,9 +1835,10 @@ BEGIN
   holds_secret := format(
     '%s AND (%s OR %s AND (%L OR %L AND %s OR $1 -> k.principal_id::text ? k.key::text))',
     fits, has_token, has_response, means_all, means_ids, has_ids);
-  -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row.
-  -- An unfinished request needs its times and the results of its steps. And a request's path has to
-  -- match that of its steps, because that keeps a client from reading them (see sql/requests/labels.sql).
+  -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row. An
+  -- unfinished request needs its times and the results of its steps. And a request's path has to
+  -- match that of its steps, because that keeps a client from reading them (see
+  -- sql/requests/labels.sql).
   can_change := format($sql$
     k.state = 'completed' AND abs(k.response_status) NOT IN (102, 307, 308)
     AND NOT EXISTS (
@@ -1948,13 +1915,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_remove_secrets IS
 'Removes the stored responses of an action, as it is stored or as `idempotency_stored_secrets` '
 'prints it, and the tokens in its paths. The keys stay used. Returns how many it has changed, and '
 'warns if it has skipped any or found none. Example: see docs/packages.md.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_search_secrets,
-  @extschema@.idempotency_remove_secrets
-TO PUBLIC;
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 
@@ -2284,16 +2244,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_check_close IS
 'Internal: refuses the arguments of idempotency_close that make no sense.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_bind_request,
-  @extschema@.idempotency_savepoint_has_written,
-  @extschema@.idempotency_after_error,
-  @extschema@.idempotency_close,
-  @extschema@.idempotency_check_close
-TO PUBLIC;
 -- The check of deferred constraints. The extension has these two routines in C, and ../deferred.sql
 -- has what both installations share.
 
@@ -2317,11 +2267,6 @@ BEGIN
   CALL @extschema@.idempotency_check_by_name(every);
 END
 $$;
-
-GRANT EXECUTE ON ROUTINE
-  @extschema@.idempotency_has_deferrable,
-  @extschema@.idempotency_check_deferred
-TO PUBLIC;
 -- The PL/pgSQL functions that decide, when an HTTP request ends, whether the response of its
 -- handler is stored, and in which form.
 
@@ -2754,21 +2699,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end IS
 'Internal: completes a key with a final response, or frees the key.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_given_headers,
-  @extschema@.idempotency_has_run_command,
-  @extschema@.idempotency_store_page,
-  @extschema@.idempotency_is_page,
-  @extschema@.idempotency_succeeds,
-  @extschema@.idempotency_is_final_error,
-  @extschema@.idempotency_is_plain,
-  @extschema@.idempotency_members_of,
-  @extschema@.idempotency_members_if_large,
-  @extschema@.idempotency_members_above_limit,
-  @extschema@.idempotency_members_at_start,
-  @extschema@.idempotency_end
-TO PUBLIC;
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here uses LANGUAGE sql,
 -- because PostgreSQL would parse and plan such a function again in each request.
 
@@ -3014,18 +2944,6 @@ BEGIN
   RETURN @extschema@.idempotency_fingerprint($1, $2, pg_catalog.convert_to($3, 'UTF8'));
 END
 $$;
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_canonical_number,
-  @extschema@.idempotency_canonical_string,
-  @extschema@.idempotency_canonical_sort_key,
-  @extschema@.idempotency_canonical_value,
-  @extschema@.idempotency_canonical_json
-TO PUBLIC;
-REVOKE ALL ON FUNCTION
-  @extschema@.idempotency_fingerprint(text, text, bytea),
-  @extschema@.idempotency_fingerprint(text, text, text)
-FROM PUBLIC;
 -- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
 
 -- Keep this function a single SQL expression without a SET clause, so that the planner can inline
@@ -3450,24 +3368,6 @@ BEGIN
     @extschema@.idempotency_given_headers(headers::jsonb));
 END
 $$;
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_is_uuidv7,
-  @extschema@.idempotency_key_of_header,
-  @extschema@.idempotency_is_placeholder,
-  @extschema@.idempotency_is_stored,
-  @extschema@.idempotency_could_be_step,
-  @extschema@.idempotency_watch_client,
-  @extschema@.idempotency_as_text,
-  @extschema@.idempotency_has_principal,
-  @extschema@.idempotency_find_request,
-  @extschema@.idempotency_end_text,
-  @extschema@.idempotency_end_with_headers
-TO PUBLIC;
-REVOKE ALL ON FUNCTION
-  @extschema@.idempotency_begin_request,
-  @extschema@.idempotency_end_request
-FROM PUBLIC;
 -- The cleanup of expired keys, in PL/pgSQL.
 
 -- Deletes one batch of expired keys. A key stays for wait_timeout after it has expired, because a
@@ -3615,9 +3515,6 @@ BEGIN
   RAISE NOTICE 'expired idempotency keys deleted: %', total;
 END
 $$;
-
-REVOKE ALL ON FUNCTION @extschema@.idempotency_delete_expired(integer) FROM PUBLIC;
-REVOKE ALL ON PROCEDURE @extschema@.idempotency_cleanup(integer) FROM PUBLIC;
 -- idempotency_open in PL/pgSQL: claims the key of an HTTP request or of one of its steps, and tells
 -- the library what to do next.
 
@@ -4054,17 +3951,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_passed_on IS
 'Internal: the members that only some claims pass on to idempotency_close.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_form_key,
-  @extschema@.idempotency_claim_over_draft,
-  @extschema@.idempotency_next_after,
-  @extschema@.idempotency_open,
-  @extschema@.idempotency_passed_on
-TO PUBLIC;
-REVOKE ALL ON FUNCTION @extschema@.idempotency_add_own_principal FROM PUBLIC;
 -- Own commits in PL/pgSQL: idempotency_mark, and the functions through which idempotency_open and
 -- idempotency_close call the shared rules in sql/requests/own_commits.sql.
 
@@ -4398,17 +4284,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_close_attempt IS
 'Internal: ends an attempt with own commits, with the arguments that idempotency_close has read.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_mark,
-  @extschema@.idempotency_set_mark,
-  @extschema@.idempotency_takeover_seconds,
-  @extschema@.idempotency_unmark_lost_claim,
-  @extschema@.idempotency_attempt_of,
-  @extschema@.idempotency_after_attempt,
-  @extschema@.idempotency_during_attempt,
-  @extschema@.idempotency_close_attempt
-TO PUBLIC;
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
 
@@ -4510,14 +4385,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_with_response IS
 'Internal: makes the result of idempotency_open or idempotency_close from a step and a response.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_check_members,
-  @extschema@.idempotency_refuse_member,
-  @extschema@.idempotency_miss_member,
-  @extschema@.idempotency_fingerprint_of,
-  @extschema@.idempotency_with_response
-TO PUBLIC;
 -- The reports on the keys. A role can be allowed to call them without being allowed to read the
 -- table idempotency_keys.
 --
@@ -4611,15 +4478,6 @@ BEGIN ATOMIC
   SELECT *
   FROM @extschema@.idempotency_search_secrets(@extschema@.idempotency_keys_to_read(true), sample);
 END;
-
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_keys_to_read TO PUBLIC;
-
--- idempotency_install grants these functions.
-REVOKE ALL ON FUNCTION
-  @extschema@.idempotency_lookup,
-  @extschema@.idempotency_open_cases,
-  @extschema@.idempotency_stored_secrets
-FROM PUBLIC;
 -- Builds the responses that PostgreSQL hands to the library, in PL/pgSQL: our problem documents,
 -- and stored responses with their headers.
 
@@ -4857,14 +4715,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_response IS
 'Internal: the response to a request whose key was not started.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_problem,
-  @extschema@.idempotency_headers,
-  @extschema@.idempotency_restore,
-  @extschema@.idempotency_first_response,
-  @extschema@.idempotency_response
-TO PUBLIC;
 -- Finds out whether a handler has written anything.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
@@ -4906,8 +4756,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
 'Internal: false if this transaction has surely kept no write outside of the table of keys, so '
 'that its page need not be stored.';
-
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_may_have_written TO PUBLIC;
 -- Adds the principal of a request, which is the owner of its key.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_principal(id uuid)
@@ -4951,8 +4799,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
 'Internal: inserts a principal with the privileges of its caller, or returns false if it cannot.';
-
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_add_principal TO PUBLIC;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_own_principals()
 RETURNS regclass
@@ -5000,11 +4846,6 @@ RETURN (
 COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner IS
 'Internal: whether idempotency_open adds a principal with the privileges of the owner of that '
 'table, as it does for idempotency_app in our own table.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_own_principals(),
-  @extschema@.idempotency_adds_as_owner()
-TO PUBLIC;
 -- Handles rows of idempotency_keys that are not simply the response to one request. Such a row has
 -- a label before its action, because the table cannot get another column:
 --
@@ -5146,12 +4987,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
 'Internal: makes the row of a successful form a draft, or brings back the draft that it replaced.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_is_of_other_kind,
-  @extschema@.idempotency_take_draft,
-  @extschema@.idempotency_end_form
-TO PUBLIC;
 -- Manages the keys of handlers that keep their own commits. docs/protocol.md has the rules.
 --
 -- Such a key is committed while it is in progress. The table cannot get another column, so the row
@@ -5291,18 +5126,10 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_age_of_slow_attempt IS
 'Internal: the age of an attempt in milliseconds, or null if no retry should wait for it any more.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_meet_attempt,
-  @extschema@.idempotency_pace_retry,
-  @extschema@.idempotency_age_of_slow_attempt
-TO PUBLIC;
 -- Handles an attempt whose mark was lost. A crash can lose an asynchronous commit, and a failover
 -- can lose any commit that the standby had not received. If a library has seen the mark of its
--- attempt commit, and the key has no mark, the handler's write is gone too. sql/requests/own_commits.sql
--- describes the row of an attempt.
+-- attempt commit, and the key has no mark, the handler's write is gone too.
+-- sql/requests/own_commits.sql describes the row of an attempt.
 
 -- Makes the key of such an attempt an unknown outcome, as after a 500. Returns false if a retry has
 -- written under this key meanwhile.
@@ -5361,10 +5188,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_insert_unknown IS
 'Internal: stores an unknown outcome for an attempt whose committed mark is gone.';
-
--- It is safe to let every role call this function, because it runs with the caller's privileges, so
--- the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_insert_unknown TO PUBLIC;
 -- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
 -- Such a transaction counts as a read, so idempotency_mark does not mark its key. The extension and
 -- the SQL-only installation share this file.
@@ -5434,9 +5257,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
 'Internal: whether this transaction has written to some of these tables, and to nothing else.';
-
--- Every role may call the function, because it reveals only the caller's own transaction.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_wrote_only TO PUBLIC;
 -- Stores and replays the cookies that a route names in replay_cookies. The cookies are kept in the
 -- member "cookies" of the stored response, and not among its headers, so only a library that passes
 -- replay_cookies gets them.
@@ -5491,11 +5311,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
 'Internal: the headers of a replay, with the cookies of its stored response.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_store_cookies,
-  @extschema@.idempotency_with_cookies
-TO PUBLIC;
 -- Checks deferred constraints at the point where a handler would have committed. Releasing a
 -- savepoint does not check them, and SET CONSTRAINTS ALL cannot be taken back, so we check the
 -- constraints of the written tables by name. Both installations have these functions.
@@ -5680,11 +5495,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
 'Returns a statement that does the work of `idempotency_check_deferred`, and that every role may '
 'run. A library fetches the statement once, and sends it where a handler would have committed. '
 'Example: SELECT idempotency_check_statement();';
-
-GRANT EXECUTE ON ROUTINE
-  @extschema@.idempotency_check_by_name,
-  @extschema@.idempotency_check_statement
-TO PUBLIC;
 -- A handler can delete the principal of its own request, as "delete my account" does if principals
 -- is the application's table. The foreign key then deletes the running key too, so nothing is left
 -- to stop a retry. Both installations call these functions when the row of a key is missing.
@@ -5759,12 +5569,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
 'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
 'get a 401.';
-
--- Every role may call these functions: they run with the caller's privileges and change nothing.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_principal_is_deleted,
-  @extschema@.idempotency_require_no_retry
-TO PUBLIC;
 -- Lets a client follow a 307 or 308 with its key. With own commits, a redirect after a mark is
 -- stored, so that its write is not repeated. The request to the new address has the same key and
 -- another fingerprint, which would be a reuse. So it is stored under a key of its own.
@@ -5861,14 +5665,6 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects IS
 'Internal: keeps the redirects that lead to a key for as long as that key.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_key_in_chain,
-  @extschema@.idempotency_follow_redirects,
-  @extschema@.idempotency_keep_redirects
-TO PUBLIC;
 -- Ends an attempt with own commits. This decides whether a write can be repeated, so it is done in
 -- three parts: idempotency_find_key reads, idempotency_decide_end decides without touching a table,
 -- and idempotency_apply_end writes. tests/regress/expected/end_decision.out has the decision as a
@@ -6172,16 +5968,6 @@ END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_find_key,
-  @extschema@.idempotency_decide_end,
-  @extschema@.idempotency_keep_attempt,
-  @extschema@.idempotency_apply_end,
-  @extschema@.idempotency_end_attempt
-TO PUBLIC;
 -- What handle_once in C++, Go and Java calls before and after its callback: the two statements of
 -- docs/messages.md, under the principal of messages, which the first message adds.
 --
@@ -6349,17 +6135,6 @@ RETURN @extschema@.idempotency_restore_principal(
 
 COMMENT ON FUNCTION @extschema@.idempotency_complete_message IS
 'Internal: completes the key of a message, and returns null.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_switch_principal,
-  @extschema@.idempotency_restore_principal,
-  @extschema@.idempotency_has_keys,
-  @extschema@.idempotency_add_message_principal,
-  @extschema@.idempotency_begin_message,
-  @extschema@.idempotency_complete_message
-TO PUBLIC;
 -- Erases what the table of keys holds about one person. Both installations have these functions.
 --
 -- The functions derive principals and keys as idempotency_open does. They never delete from
@@ -6695,16 +6470,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_erase IS
 'run again. For a guest, pass the `keys` that it sent. Returns a row per tenant. Requests that '
 'may be running are counted in `kept`, so erase them later. '
 'Example: SELECT erased, kept FROM idempotency_erase(''4711'', ARRAY[''acme'']);';
-
--- Every role may call these functions, because they do only what the caller could do with DELETE.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_keys_of_guest,
-  @extschema@.idempotency_erase_keys,
-  @extschema@.idempotency_erase
-TO PUBLIC;
 -- Settles a key whose outcome is unknown. Release says that its request did not happen, resolve
--- says that it did, and reopen takes a wrong resolve back. sql/operations/unknown_outcomes.sql finds such
--- keys.
+-- says that it did, and reopen takes a wrong resolve back. sql/operations/unknown_outcomes.sql
+-- finds such keys.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
 RETURNS boolean
@@ -6985,20 +6753,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_reopen_case IS
 'Takes back a wrong resolve, so that you can settle the case again. Returns false for a key that '
 'no operator has resolved. Example: see client/docs/production.md.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_release,
-  @extschema@.idempotency_stored_form,
-  @extschema@.idempotency_lock_case,
-  @extschema@.idempotency_release_case,
-  @extschema@.idempotency_resolve_case,
-  @extschema@.idempotency_reopen_case
-TO PUBLIC;
-
--- idempotency_install grants this function to idempotency_app.
-REVOKE ALL ON FUNCTION @extschema@.idempotency_resolve FROM PUBLIC;
 -- idempotency_stats() reports the number and the size of the keys. Both installations have it.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
@@ -7075,9 +6829,6 @@ BEGIN
   END IF;
 END
 $$;
-
--- idempotency_install grants the function to idempotency_worker.
-REVOKE ALL ON FUNCTION @extschema@.idempotency_stats FROM PUBLIC;
 -- Schedules the cleanup as a job of pg_cron. Both installations have this function.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_schedule_cleanup()
@@ -7180,9 +6931,6 @@ BEGIN
   RETURN job;
 END
 $$;
-
--- idempotency_install grants the function to idempotency_worker.
-REVOKE ALL ON FUNCTION @extschema@.idempotency_schedule_cleanup FROM PUBLIC;
 -- The view of the requests that wait for a key.
 
 CREATE OR REPLACE VIEW @extschema@.idempotency_waiting WITH (security_invoker = true) AS
@@ -7352,6 +7100,50 @@ COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
 'and at most 1,000. Above 64 MB, it searches only random pages of the table and the keys that '
 'expire last. The last row has no action, and says how many it has read. Its caller needs no '
 'privilege on the table. Example: SELECT action, reason FROM idempotency_stored_secrets();';
+-- Says who may call each routine, in both installations. It leaves alone the routines whose oids
+-- are in the setting idempotency_migrate.keep_privileges.
+--
+-- idempotency_install grants the restricted routines to our roles. Every role may call the others.
+-- Most of those run with their caller's privileges, so the caller still needs access to our tables.
+-- The few that run as the owner ask for something else: idempotency_mark, for example, needs the id
+-- of the attempt, because a handler can change its role. The GRANT is explicit because default
+-- privileges may withhold EXECUTE from PUBLIC.
+DO $$
+DECLARE
+  restricted name[] := '{
+    idempotency_add_own_principal,
+    idempotency_begin,
+    idempotency_begin_request,
+    idempotency_cleanup,
+    idempotency_complete,
+    idempotency_delete_expired,
+    idempotency_end_request,
+    idempotency_fingerprint,
+    idempotency_key,
+    idempotency_lookup,
+    idempotency_open_cases,
+    idempotency_resolve,
+    idempotency_save_final,
+    idempotency_schedule_cleanup,
+    idempotency_stats,
+    idempotency_stored_secrets}';
+  routine record;
+BEGIN
+  FOR routine IN
+    SELECT oid::regprocedure AS signature, proname = ANY (restricted) AS is_restricted
+    FROM pg_proc
+    WHERE pronamespace = '@extschema@'::regnamespace
+    AND starts_with(proname, 'idempotency_')
+    AND oid <> ALL (current_setting('idempotency_migrate.keep_privileges')::oid[])
+  LOOP
+    IF routine.is_restricted THEN
+      EXECUTE format('REVOKE ALL ON ROUTINE %s FROM PUBLIC', routine.signature);
+    ELSE
+      EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO PUBLIC', routine.signature);
+    END IF;
+  END LOOP;
+END
+$$;
 $portable$;
 -- Lists the objects of the SQL-only installations 1.0 and 1.2. Later versions list their own
 -- objects in the function idempotency_objects, so this file never grows. Each name below lacks its
@@ -7505,6 +7297,8 @@ $$;
 --   switch    input: whether an existing installation of the other kind changes to the wanted kind
 --   version   input: the version of the functions that this SQL brings
 --   renew     optional input: whether the SQL-only installation gets the privileges of a new one
+--   portable  input: the SQL of the SQL-only installation
+--   build     output: a hash of that SQL, and the schema, which tell one build from another
 --   replace   output: whether to replace the functions
 DO $$
 DECLARE
@@ -7512,8 +7306,11 @@ DECLARE
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
   our_version text := current_setting('idempotency_migrate.version');
-  -- Installations before 1.4 do not record their version, so installed_version is null. The test
-  -- below then rightly treats them as not newer than our_version.
+  -- The functions have the schema's name in their text, so a renamed schema needs an update too.
+  build text := format('%s in %s', encode(
+    sha256(convert_to(current_setting('idempotency_migrate.portable'), 'UTF8')), 'hex'), home);
+  -- This is null for an installation that is too old to record its version. The test below then
+  -- rightly treats it as not newer than our_version.
   installed_version text := (
     SELECT conname
     FROM pg_constraint
@@ -7570,15 +7367,7 @@ BEGIN
   IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
-    -- The extension has a function with this signature since 1.0. An earlier build has to be
-    -- replaced, because no update script starts from it.
-    is_current := to_regprocedure(home || '.idempotency_begin_request'
-      '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
-    IF NOT is_current THEN
-      -- The installed functions are from before 1.0, when a grant on them had another meaning.
-      -- Empty the list of old objects, so that keep_privileges.sql does not copy their grants.
-      SET LOCAL idempotency_migrate.before = '[]';
-    END IF;
+    is_current := true; -- create_extension.sql updates it in place
   ELSIF string_to_array(installed_version, '.')::integer[]
     > string_to_array(our_version, '.')::integer[]
   THEN
@@ -7590,7 +7379,7 @@ BEGIN
       AND current_setting('idempotency_migrate.renew', true) IS DISTINCT FROM 'true'
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
-        IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
+        IS NOT DISTINCT FROM build
       -- idempotency_delete_expired should belong to the owner of the table of keys. If it does not,
       -- we replace the functions, which corrects the owner. That works only if the caller has the
       -- privileges of both owners.
@@ -7604,6 +7393,7 @@ BEGIN
   END IF;
 
   PERFORM set_config('idempotency_migrate.wanted', wanted, true),
+    set_config('idempotency_migrate.build', build, true),
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;
@@ -7789,8 +7579,8 @@ $$;
 -- idempotency_keys. It also creates the function idempotency_objects, which lists those objects. It
 -- reads two settings with the prefix "idempotency_migrate.":
 --
---   portable        the SQL of that installation
---   portable_hash   a hash of that SQL, which tells one build from another
+--   portable   the SQL of that installation
+--   build      what tells this build from another, from plan.sql
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -7827,6 +7617,12 @@ BEGIN
       HINT = 'Install in a schema of its own, which you choose with --schema.';
   END IF;
 
+  -- All of our routines get the privileges of a new installation, and keep_privileges.sql then
+  -- brings back the operator's changes. The application's routines are left alone.
+  EXECUTE format(
+    'SELECT set_config($3, ARRAY(SELECT oid FROM (%s) AS s)::text, true)', strangers)
+  USING home, before, 'idempotency_migrate.keep_privileges';
+
   BEGIN
     -- This SQL turns notices off once it has created the tables.
     EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
@@ -7853,12 +7649,10 @@ BEGIN
     EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home)
     USING to_regclass(home || '.idempotency_settings');
   END IF;
-  -- The functions have the schema's name in their text, so we record that name too. A renamed
-  -- schema then causes an update.
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
-    format('%s Installed build: %s in %s',
+    format('%s Installed build: %s',
       obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc'),
-      current_setting('idempotency_migrate.portable_hash'), home));
+      current_setting('idempotency_migrate.build')));
 
   -- The list of our objects is a function, so that a dump without data or comments has it too.
   EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)

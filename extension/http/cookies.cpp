@@ -11,7 +11,6 @@ void store(const char* schema, const Uuid& principal_id, const Uuid& key, const 
     if (response.strings("cookies").empty() || response.boolean("secret")) {
         return;
     }
-    protocol::require_new_functions("cookies");
     const pg::Spi spi;
     statement.execute(schema, {keys_parameter(schema), principal_id, key, headers, {JSONBOID, response.datum()}},
                       pg::Sees::now);

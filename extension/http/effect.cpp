@@ -38,9 +38,6 @@ bool has_notified() {
 bool may_have_written(const char* schema) {
     static pg::Statement statement("SELECT WHERE %s.idempotency_may_have_written($1)");
     const pg::Spi spi;
-    if (!has_sql_of("1.3")) {
-        return true;
-    }
     const Oid keys = pg::call([&] { return lock_keys(schema); });
     return statement.execute(schema, {{REGCLASSOID, ObjectIdGetDatum(keys)}}, pg::Sees::now) > 0;
 }

@@ -10,16 +10,11 @@ namespace {
 /// draft, so the limit is higher than any likely number of such requests.
 constexpr int tries_max = 100;
 
-/// Whether the database has the functions of sql/requests/labels.sql, which came with version 1.4. Until ALTER EXTENSION has
-/// added them, no row has a label (a prefix such as "(draft) " in the column action). Needs a connection to SPI.
-bool has_functions() { return has_sql_of("1.4"); }
-
 bool is_of_other_kind(const char* schema, const Uuid& principal_id, const Uuid& key, std::optional<Datum> action,
                       bool is_step) {
     static pg::Statement statement("SELECT WHERE %s.idempotency_is_of_other_kind($1, $2, $3, $4, $5)");
     const pg::Spi spi;
-    return has_functions() &&
-           statement.execute(
+    return statement.execute(
                schema, {keys_parameter(schema), principal_id, key, {TEXTOID, action}, {BOOLOID, BoolGetDatum(is_step)}},
                pg::Sees::now) > 0;
 }
@@ -32,8 +27,7 @@ struct Taken {
 Taken take_draft(const char* schema, const Request& request) {
     static pg::Statement statement("SELECT draft FROM %s.idempotency_take_draft($1, $2, $3, $4) WHERE was_draft");
     const pg::Spi spi;
-    if (!has_functions() ||
-        statement.execute(
+    if (statement.execute(
             schema, {keys_parameter(schema), request.principal_id, request.key, {BYTEAOID, request.request_sha256}},
             pg::Sees::now) == 0) {
         return {};
@@ -79,9 +73,6 @@ FormClaim claim_over_draft(const KeyTable& table, const Request& request) {
 void end_form(const char* schema, const Uuid& principal_id, const Uuid& key, const FormSuccess& success) {
     static pg::Statement statement("SELECT %s.idempotency_end_form($1, $2, $3, $4, $5, $6, $7)");
     const pg::Spi spi;
-    if (!has_functions()) {
-        return;
-    }
     const std::optional<Datum> draft =
         success.replaced_draft ? std::optional(pg::text_datum(*success.replaced_draft)) : std::nullopt;
     statement.execute(schema,

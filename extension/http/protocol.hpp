@@ -30,11 +30,6 @@ struct Next {
 /// Sets app.principal for this transaction, so that policies of row-level security can use it.
 void set_app_principal(const Uuid& principal_id);
 
-/// Checks that the database has the SQL functions of version 1.4.
-/// @param member the member of the JSON argument that needs those functions, for the error message
-/// @throws pg::ServerError 22023 if the SQL objects of this database are older
-void require_new_functions(std::string_view member);
-
 /// Reads the claim that idempotency_open has returned.
 /// @param argument the name of the SQL argument, for error messages
 [[nodiscard]] Members claim_argument(const pg::Arguments& arguments, int index, const char* argument);

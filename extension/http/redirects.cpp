@@ -6,9 +6,6 @@ namespace idempotency::redirects {
 std::optional<Uuid> follow(const char* schema, const Request& request) {
     static pg::Statement statement("SELECT %s.idempotency_follow_redirects($1, $2, $3, $4, $5)");
     const pg::Spi spi;
-    if (!has_sql_of("1.8")) {
-        return std::nullopt;
-    }
     statement.execute(schema,
                       {keys_parameter(schema),
                        request.principal_id,

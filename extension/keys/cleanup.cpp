@@ -168,9 +168,6 @@ void maintain_partitions(Oid function, TimestampTz now, Deleted& deleted) {
 /// Drops the partitions that are empty. Now and then, this makes new requests wait until the running ones have ended.
 void drop_partitions(Oid function) {
     begin_transaction();
-    if (!has_sql_of("1.4")) {
-        return;  // before that version, idempotency_maintain_partition has dropped them
-    }
     const Table table = lock_table(function);
     const int wait_ms = std::min(1000, settings::wait_timeout() / 2);  // a request fails after wait_timeout
     run_as_owner(table, [&] {

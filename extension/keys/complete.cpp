@@ -66,7 +66,7 @@ void require_no_retry(const char* schema, const Uuid& principal_id, std::optiona
     static pg::Statement is_deleted("SELECT WHERE %s.idempotency_principal_is_deleted($1, $2)");
     static pg::Statement require("SELECT %s.idempotency_require_no_retry($1, $2, $3)");
     const pg::Spi spi;
-    if (!has_sql_of("1.5") || is_deleted.execute(schema, {keys_parameter(schema), principal_id}, pg::Sees::now) == 0) {
+    if (is_deleted.execute(schema, {keys_parameter(schema), principal_id}, pg::Sees::now) == 0) {
         fail_not_in_progress();
     }
     const Oid home = pg::call([&] { return get_namespace_oid(schema, false); });

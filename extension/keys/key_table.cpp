@@ -3,12 +3,12 @@
 #include "keys/key_table.hpp"
 
 #include <algorithm>
-#include <charconv>
 #include <cstring>
 #include <memory>
 #include <utility>
 
 #include "keys/table_additions.hpp"
+#include "keys/version_check.hpp"
 #include "pg/arguments.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
@@ -124,16 +124,6 @@ Oid readable_table(const char* schema) {
         const bool may_read = OidIsValid(table) && pg_class_aclcheck(table, GetUserId(), ACL_SELECT) == ACLCHECK_OK;
         return may_read ? table : InvalidOid;
     });
-}
-
-/// The major and the minor number of a version.
-std::pair<int, int> numbers_of(std::string_view version) {
-    std::pair<int, int> numbers;
-    const char* const end = version.data() + version.size();
-    if (const char* const dot = std::from_chars(version.data(), end, numbers.first).ptr; dot != end) {
-        std::from_chars(dot + 1, end, numbers.second);
-    }
-    return numbers;
 }
 
 /// The times of the keys in one partition, in milliseconds since 1970.
@@ -415,7 +405,7 @@ bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, con
 }
 
 const char* schema_of(Oid function) {
-    return pg::call([&] {
+    const char* const schema = pg::call([&] {
         const char* const name = get_namespace_name(get_func_namespace(function));
         if (name == nullptr) {
             ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
@@ -424,20 +414,8 @@ const char* schema_of(Oid function) {
         }
         return name;
     });
-}
-
-bool has_sql_of(const std::string& version) {
-    static pg::Statement statement(
-        "SELECT extversion FROM %s.pg_extension WHERE extname OPERATOR(pg_catalog.=) 'pg_idempotency'");
-    std::optional<pg::LocalSettings> settings;
-    if (pg::search_path_varies()) {
-        settings.emplace().fix_search_path();
-    }
-    if (statement.execute("pg_catalog", {}, pg::Sees::now) == 0) {
-        return false;
-    }
-    const Datum installed = pg::column(1).value();
-    return numbers_of(pg::call([&] { return TextDatumGetCString(installed); })) >= numbers_of(version);
+    require_supported_version(schema);
+    return schema;
 }
 
 pg::Parameter keys_parameter(const char* schema) {

@@ -13,12 +13,9 @@
 
 namespace idempotency {
 
-/// The schema of the extension, found by one of its functions.
+/// The schema of the extension, found by one of its functions. Call it before you use anything in that schema.
+/// @throws pg::ServerError 55000 if the functions in this database are too old for this library
 [[nodiscard]] const char* schema_of(Oid function);
-
-/// Whether the SQL objects have at least this version. The library can be newer, and then a function with a new name is not ours.
-/// Needs a connection to SPI.
-[[nodiscard]] bool has_sql_of(const std::string& version);
 
 /// A hint to run the installation, with the schema before the name of its function.
 [[nodiscard]] std::string hint_to_install(const char* schema);

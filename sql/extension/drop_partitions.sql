@@ -5,7 +5,7 @@
 -- free. A busy table is always locked, so when four partitions are empty, we do wait for the lock.
 -- If that wait fails, we do not wait again until four more partitions are empty. To remember a
 -- failed wait, we put a COMMENT ON the newest empty partition.
-CREATE FUNCTION idempotency_drop_partitions(keys regclass, wait_ms integer DEFAULT 0)
+CREATE FUNCTION @extschema@.idempotency_drop_partitions(keys regclass, wait_ms integer DEFAULT 0)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -71,9 +71,6 @@ EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
 END
 $$;
 
-COMMENT ON FUNCTION idempotency_drop_partitions IS
+COMMENT ON FUNCTION @extschema@.idempotency_drop_partitions IS
 'Internal: drops up to 50 empty partitions of the past, and waits up to wait_ms for running '
 'requests if four have piled up since it last waited.';
-
--- Every role may call the function, because it does only what its caller could do with DROP TABLE.
-GRANT EXECUTE ON FUNCTION idempotency_drop_partitions TO PUBLIC;

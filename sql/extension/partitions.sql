@@ -3,7 +3,7 @@
 -- idempotency_cleanup calls this function with the privileges of the table's owner, and with
 -- search_path = pg_catalog, pg_temp. The columns of its result are released, so it reports the open
 -- cases of an emptied partition in the setting idempotency_cleanup.open_cases.
-CREATE FUNCTION idempotency_maintain_partition(
+CREATE FUNCTION @extschema@.idempotency_maintain_partition(
   keys regclass, at timestamptz, previous uuid,
   OUT reached uuid, OUT added integer, OUT emptied integer)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -163,9 +163,5 @@ WHEN check_violation THEN
 END
 $$;
 
-COMMENT ON FUNCTION idempotency_maintain_partition IS
+COMMENT ON FUNCTION @extschema@.idempotency_maintain_partition IS
 'Internal: adds or empties the next partition after the one that ends with the key reached.';
-
--- Every role may call the function, because it does only what its caller could do with ALTER TABLE
--- and TRUNCATE.
-GRANT EXECUTE ON FUNCTION idempotency_maintain_partition TO PUBLIC;

@@ -58,13 +58,3 @@ COMMENT ON FUNCTION @extschema@.idempotency_install IS
 'Creates the tables in the functions'' schema, and the roles `idempotency_app` and '
 '`idempotency_worker` with their privileges. You can run it again, because it adds only what is '
 'missing. Returns a row per change. Example: SELECT idempotency_install();';
-
--- Every role may call these functions, because they run with the privileges of their caller.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_install,
-  @extschema@.idempotency_install_revoke,
-  @extschema@.idempotency_install_tables,
-  @extschema@.idempotency_install_roles,
-  @extschema@.idempotency_install_grants,
-  @extschema@.idempotency_install_warnings
-TO PUBLIC;

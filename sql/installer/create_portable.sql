@@ -2,8 +2,8 @@
 -- idempotency_keys. It also creates the function idempotency_objects, which lists those objects. It
 -- reads two settings with the prefix "idempotency_migrate.":
 --
---   portable        the SQL of that installation
---   portable_hash   a hash of that SQL, which tells one build from another
+--   portable   the SQL of that installation
+--   build      what tells this build from another, from plan.sql
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -40,6 +40,12 @@ BEGIN
       HINT = 'Install in a schema of its own, which you choose with --schema.';
   END IF;
 
+  -- All of our routines get the privileges of a new installation, and keep_privileges.sql then
+  -- brings back the operator's changes. The application's routines are left alone.
+  EXECUTE format(
+    'SELECT set_config($3, ARRAY(SELECT oid FROM (%s) AS s)::text, true)', strangers)
+  USING home, before, 'idempotency_migrate.keep_privileges';
+
   BEGIN
     -- This SQL turns notices off once it has created the tables.
     EXECUTE replace(current_setting('idempotency_migrate.portable'), '@' || 'extschema@', home);
@@ -66,12 +72,10 @@ BEGIN
     EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home)
     USING to_regclass(home || '.idempotency_settings');
   END IF;
-  -- The functions have the schema's name in their text, so we record that name too. A renamed
-  -- schema then causes an update.
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
-    format('%s Installed build: %s in %s',
+    format('%s Installed build: %s',
       obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc'),
-      current_setting('idempotency_migrate.portable_hash'), home));
+      current_setting('idempotency_migrate.build')));
 
   -- The list of our objects is a function, so that a dump without data or comments has it too.
   EXECUTE format('SELECT string_agg(signature, $3 ORDER BY signature) FROM (%s) AS o', our_objects)

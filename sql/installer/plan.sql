@@ -7,6 +7,8 @@
 --   switch    input: whether an existing installation of the other kind changes to the wanted kind
 --   version   input: the version of the functions that this SQL brings
 --   renew     optional input: whether the SQL-only installation gets the privileges of a new one
+--   portable  input: the SQL of the SQL-only installation
+--   build     output: a hash of that SQL, and the schema, which tell one build from another
 --   replace   output: whether to replace the functions
 DO $$
 DECLARE
@@ -14,8 +16,11 @@ DECLARE
   installed text := current_setting('idempotency_migrate.installed');
   wanted text := current_setting('idempotency_migrate.wanted');
   our_version text := current_setting('idempotency_migrate.version');
-  -- Installations before 1.4 do not record their version, so installed_version is null. The test
-  -- below then rightly treats them as not newer than our_version.
+  -- The functions have the schema's name in their text, so a renamed schema needs an update too.
+  build text := format('%s in %s', encode(
+    sha256(convert_to(current_setting('idempotency_migrate.portable'), 'UTF8')), 'hex'), home);
+  -- This is null for an installation that is too old to record its version. The test below then
+  -- rightly treats it as not newer than our_version.
   installed_version text := (
     SELECT conname
     FROM pg_constraint
@@ -72,15 +77,7 @@ BEGIN
   IF installed <> wanted THEN
     is_current := false;
   ELSIF installed = 'extension' THEN
-    -- The extension has a function with this signature since 1.0. An earlier build has to be
-    -- replaced, because no update script starts from it.
-    is_current := to_regprocedure(home || '.idempotency_begin_request'
-      '(uuid, text, text, bytea, text, text, interval, timestamptz)') IS NOT NULL;
-    IF NOT is_current THEN
-      -- The installed functions are from before 1.0, when a grant on them had another meaning.
-      -- Empty the list of old objects, so that keep_privileges.sql does not copy their grants.
-      SET LOCAL idempotency_migrate.before = '[]';
-    END IF;
+    is_current := true; -- create_extension.sql updates it in place
   ELSIF string_to_array(installed_version, '.')::integer[]
     > string_to_array(our_version, '.')::integer[]
   THEN
@@ -92,7 +89,7 @@ BEGIN
       AND current_setting('idempotency_migrate.renew', true) IS DISTINCT FROM 'true'
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
-        IS NOT DISTINCT FROM current_setting('idempotency_migrate.portable_hash') || ' in ' || home
+        IS NOT DISTINCT FROM build
       -- idempotency_delete_expired should belong to the owner of the table of keys. If it does not,
       -- we replace the functions, which corrects the owner. That works only if the caller has the
       -- privileges of both owners.
@@ -106,6 +103,7 @@ BEGIN
   END IF;
 
   PERFORM set_config('idempotency_migrate.wanted', wanted, true),
+    set_config('idempotency_migrate.build', build, true),
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;

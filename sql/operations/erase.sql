@@ -333,10 +333,3 @@ COMMENT ON FUNCTION @extschema@.idempotency_erase IS
 'run again. For a guest, pass the `keys` that it sent. Returns a row per tenant. Requests that '
 'may be running are counted in `kept`, so erase them later. '
 'Example: SELECT erased, kept FROM idempotency_erase(''4711'', ARRAY[''acme'']);';
-
--- Every role may call these functions, because they do only what the caller could do with DELETE.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_keys_of_guest,
-  @extschema@.idempotency_erase_keys,
-  @extschema@.idempotency_erase
-TO PUBLIC;

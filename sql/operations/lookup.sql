@@ -160,7 +160,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_read_request IS
 'Internal: the part of idempotency_lookup that both installations share.';
-
--- It is safe to let every role call this function, because it runs with the caller's privileges, so
--- the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_read_request TO PUBLIC;

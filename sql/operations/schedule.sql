@@ -100,6 +100,3 @@ BEGIN
   RETURN job;
 END
 $$;
-
--- idempotency_install grants the function to idempotency_worker.
-REVOKE ALL ON FUNCTION @extschema@.idempotency_schedule_cleanup FROM PUBLIC;

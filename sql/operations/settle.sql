@@ -1,6 +1,6 @@
 -- Settles a key whose outcome is unknown. Release says that its request did not happen, resolve
--- says that it did, and reopen takes a wrong resolve back. sql/operations/unknown_outcomes.sql finds such
--- keys.
+-- says that it did, and reopen takes a wrong resolve back. sql/operations/unknown_outcomes.sql
+-- finds such keys.
 
 CREATE FUNCTION @extschema@.idempotency_release(principal_id uuid, key uuid)
 RETURNS boolean
@@ -281,17 +281,3 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_reopen_case IS
 'Takes back a wrong resolve, so that you can settle the case again. Returns false for a key that '
 'no operator has resolved. Example: see client/docs/production.md.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_release,
-  @extschema@.idempotency_stored_form,
-  @extschema@.idempotency_lock_case,
-  @extschema@.idempotency_release_case,
-  @extschema@.idempotency_resolve_case,
-  @extschema@.idempotency_reopen_case
-TO PUBLIC;
-
--- idempotency_install grants this function to idempotency_app.
-REVOKE ALL ON FUNCTION @extschema@.idempotency_resolve FROM PUBLIC;

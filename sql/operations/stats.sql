@@ -74,6 +74,3 @@ BEGIN
   END IF;
 END
 $$;
-
--- idempotency_install grants the function to idempotency_worker.
-REVOKE ALL ON FUNCTION @extschema@.idempotency_stats FROM PUBLIC;

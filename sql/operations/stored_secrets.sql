@@ -339,9 +339,10 @@ BEGIN
   holds_secret := format(
     '%s AND (%s OR %s AND (%L OR %L AND %s OR $1 -> k.principal_id::text ? k.key::text))',
     fits, has_token, has_response, means_all, means_ids, has_ids);
-  -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row.
-  -- An unfinished request needs its times and the results of its steps. And a request's path has to
-  -- match that of its steps, because that keeps a client from reading them (see sql/requests/labels.sql).
+  -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row. An
+  -- unfinished request needs its times and the results of its steps. And a request's path has to
+  -- match that of its steps, because that keeps a client from reading them (see
+  -- sql/requests/labels.sql).
   can_change := format($sql$
     k.state = 'completed' AND abs(k.response_status) NOT IN (102, 307, 308)
     AND NOT EXISTS (
@@ -418,10 +419,3 @@ COMMENT ON FUNCTION @extschema@.idempotency_remove_secrets IS
 'Removes the stored responses of an action, as it is stored or as `idempotency_stored_secrets` '
 'prints it, and the tokens in its paths. The keys stay used. Returns how many it has changed, and '
 'warns if it has skipped any or found none. Example: see docs/packages.md.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_search_secrets,
-  @extschema@.idempotency_remove_secrets
-TO PUBLIC;

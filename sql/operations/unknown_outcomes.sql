@@ -1,5 +1,6 @@
 -- Defines, lists, counts and prolongs the keys whose outcome is unknown, which are the open cases.
--- sql/requests/own_commits.sql describes the row of such a key, and sql/operations/settle.sql settles it.
+-- sql/requests/own_commits.sql describes the row of such a key, and sql/operations/settle.sql
+-- settles it.
 
 -- Returns the state of a key in progress:
 --
@@ -207,14 +208,3 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases IS
 'Keeps each open case for at least `ttl` from now, and returns their number. Reads the whole '
 'table. Example: SELECT idempotency_prolong_cases(''30 days'');';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_state_of_attempt,
-  @extschema@.idempotency_unknown_outcomes,
-  @extschema@.idempotency_silent_since,
-  @extschema@.idempotency_count_open_cases,
-  @extschema@.idempotency_read_key,
-  @extschema@.idempotency_prolong_cases
-TO PUBLIC;

@@ -21,8 +21,3 @@ BEGIN
   CALL @extschema@.idempotency_check_by_name(every);
 END
 $$;
-
-GRANT EXECUTE ON ROUTINE
-  @extschema@.idempotency_has_deferrable,
-  @extschema@.idempotency_check_deferred
-TO PUBLIC;

@@ -243,15 +243,3 @@ BEGIN
   RETURN @extschema@.idempotency_fingerprint($1, $2, pg_catalog.convert_to($3, 'UTF8'));
 END
 $$;
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_canonical_number,
-  @extschema@.idempotency_canonical_string,
-  @extschema@.idempotency_canonical_sort_key,
-  @extschema@.idempotency_canonical_value,
-  @extschema@.idempotency_canonical_json
-TO PUBLIC;
-REVOKE ALL ON FUNCTION
-  @extschema@.idempotency_fingerprint(text, text, bytea),
-  @extschema@.idempotency_fingerprint(text, text, text)
-FROM PUBLIC;

@@ -422,21 +422,3 @@ BEGIN
     @extschema@.idempotency_given_headers(headers::jsonb));
 END
 $$;
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_is_uuidv7,
-  @extschema@.idempotency_key_of_header,
-  @extschema@.idempotency_is_placeholder,
-  @extschema@.idempotency_is_stored,
-  @extschema@.idempotency_could_be_step,
-  @extschema@.idempotency_watch_client,
-  @extschema@.idempotency_as_text,
-  @extschema@.idempotency_has_principal,
-  @extschema@.idempotency_find_request,
-  @extschema@.idempotency_end_text,
-  @extschema@.idempotency_end_with_headers
-TO PUBLIC;
-REVOKE ALL ON FUNCTION
-  @extschema@.idempotency_begin_request,
-  @extschema@.idempotency_end_request
-FROM PUBLIC;

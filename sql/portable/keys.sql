@@ -462,12 +462,3 @@ BEGIN
   RETURN encode(substr(hash, 1, 16), 'hex')::uuid;
 END
 $$;
-
--- Everybody may execute the following functions, because each is a trigger or has only its caller's
--- privileges on the tables. We grant that explicitly, because a database's default privileges may
--- withhold EXECUTE from PUBLIC.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_require, @extschema@.idempotency_version, @extschema@.idempotency_setting, @extschema@.idempotency_configure,
-  @extschema@.idempotency_is_uuid, @extschema@.idempotency_read_setting, @extschema@.idempotency_time_in, @extschema@.idempotency_require_in_time, @extschema@.idempotency_place,
-  @extschema@.idempotency_claim, @extschema@.idempotency_check_size, @extschema@.idempotency_store, @extschema@.idempotency_final_errors,
-  @extschema@.idempotency_check_completed, @extschema@.idempotency_setting_is TO PUBLIC;
-REVOKE ALL ON FUNCTION @extschema@.idempotency_begin, @extschema@.idempotency_complete, @extschema@.idempotency_save_final, @extschema@.idempotency_key FROM PUBLIC;

@@ -99,11 +99,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_with_response IS
 'Internal: makes the result of idempotency_open or idempotency_close from a step and a response.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_check_members,
-  @extschema@.idempotency_refuse_member,
-  @extschema@.idempotency_miss_member,
-  @extschema@.idempotency_fingerprint_of,
-  @extschema@.idempotency_with_response
-TO PUBLIC;

@@ -91,12 +91,3 @@ BEGIN ATOMIC
   SELECT *
   FROM @extschema@.idempotency_search_secrets(@extschema@.idempotency_keys_to_read(true), sample);
 END;
-
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_keys_to_read TO PUBLIC;
-
--- idempotency_install grants these functions.
-REVOKE ALL ON FUNCTION
-  @extschema@.idempotency_lookup,
-  @extschema@.idempotency_open_cases,
-  @extschema@.idempotency_stored_secrets
-FROM PUBLIC;

@@ -235,11 +235,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_response IS
 'Internal: the response to a request whose key was not started.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_problem,
-  @extschema@.idempotency_headers,
-  @extschema@.idempotency_restore,
-  @extschema@.idempotency_first_response,
-  @extschema@.idempotency_response
-TO PUBLIC;

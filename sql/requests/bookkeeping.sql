@@ -67,6 +67,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
 'Internal: whether this transaction has written to some of these tables, and to nothing else.';
-
--- Every role may call the function, because it reveals only the caller's own transaction.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_wrote_only TO PUBLIC;

@@ -52,8 +52,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
 'Internal: the headers of a replay, with the cookies of its stored response.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_store_cookies,
-  @extschema@.idempotency_with_cookies
-TO PUBLIC;

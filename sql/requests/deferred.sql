@@ -182,8 +182,3 @@ COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
 'Returns a statement that does the work of `idempotency_check_deferred`, and that every role may '
 'run. A library fetches the statement once, and sends it where a handler would have committed. '
 'Example: SELECT idempotency_check_statement();';
-
-GRANT EXECUTE ON ROUTINE
-  @extschema@.idempotency_check_by_name,
-  @extschema@.idempotency_check_statement
-TO PUBLIC;

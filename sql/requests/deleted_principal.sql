@@ -72,9 +72,3 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
 'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
 'get a 401.';
-
--- Every role may call these functions: they run with the caller's privileges and change nothing.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_principal_is_deleted,
-  @extschema@.idempotency_require_no_retry
-TO PUBLIC;

@@ -39,5 +39,3 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
 'Internal: false if this transaction has surely kept no write outside of the table of keys, so '
 'that its page need not be stored.';
-
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_may_have_written TO PUBLIC;

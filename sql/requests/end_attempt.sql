@@ -301,13 +301,3 @@ END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_find_key,
-  @extschema@.idempotency_decide_end,
-  @extschema@.idempotency_keep_attempt,
-  @extschema@.idempotency_apply_end,
-  @extschema@.idempotency_end_attempt
-TO PUBLIC;

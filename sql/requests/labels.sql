@@ -139,9 +139,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
 'Internal: makes the row of a successful form a draft, or brings back the draft that it replaced.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_is_of_other_kind,
-  @extschema@.idempotency_take_draft,
-  @extschema@.idempotency_end_form
-TO PUBLIC;

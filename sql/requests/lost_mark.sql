@@ -1,7 +1,7 @@
 -- Handles an attempt whose mark was lost. A crash can lose an asynchronous commit, and a failover
 -- can lose any commit that the standby had not received. If a library has seen the mark of its
--- attempt commit, and the key has no mark, the handler's write is gone too. sql/requests/own_commits.sql
--- describes the row of an attempt.
+-- attempt commit, and the key has no mark, the handler's write is gone too.
+-- sql/requests/own_commits.sql describes the row of an attempt.
 
 -- Makes the key of such an attempt an unknown outcome, as after a 500. Returns false if a retry has
 -- written under this key meanwhile.
@@ -60,7 +60,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_insert_unknown IS
 'Internal: stores an unknown outcome for an attempt whose committed mark is gone.';
-
--- It is safe to let every role call this function, because it runs with the caller's privileges, so
--- the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_insert_unknown TO PUBLIC;

@@ -165,14 +165,3 @@ RETURN @extschema@.idempotency_restore_principal(
 
 COMMENT ON FUNCTION @extschema@.idempotency_complete_message IS
 'Internal: completes the key of a message, and returns null.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_switch_principal,
-  @extschema@.idempotency_restore_principal,
-  @extschema@.idempotency_has_keys,
-  @extschema@.idempotency_add_message_principal,
-  @extschema@.idempotency_begin_message,
-  @extschema@.idempotency_complete_message
-TO PUBLIC;

@@ -137,11 +137,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_age_of_slow_attempt IS
 'Internal: the age of an attempt in milliseconds, or null if no retry should wait for it any more.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_meet_attempt,
-  @extschema@.idempotency_pace_retry,
-  @extschema@.idempotency_age_of_slow_attempt
-TO PUBLIC;

@@ -42,8 +42,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
 'Internal: inserts a principal with the privileges of its caller, or returns false if it cannot.';
 
-GRANT EXECUTE ON FUNCTION @extschema@.idempotency_add_principal TO PUBLIC;
-
 CREATE FUNCTION @extschema@.idempotency_own_principals()
 RETURNS regclass
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -90,8 +88,3 @@ RETURN (
 COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner IS
 'Internal: whether idempotency_open adds a principal with the privileges of the owner of that '
 'table, as it does for idempotency_app in our own table.';
-
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_own_principals(),
-  @extschema@.idempotency_adds_as_owner()
-TO PUBLIC;

@@ -94,11 +94,3 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects IS
 'Internal: keeps the redirects that lead to a key for as long as that key.';
-
--- It is safe to let every role call these functions, because they run with the caller's privileges,
--- so the caller still needs access to idempotency_keys.
-GRANT EXECUTE ON FUNCTION
-  @extschema@.idempotency_key_in_chain,
-  @extschema@.idempotency_follow_redirects,
-  @extschema@.idempotency_keep_redirects
-TO PUBLIC;

@@ -62,7 +62,7 @@ case $suite in
     [ "$(sql postgres 'SHOW server_version_num')" -ge 190000 ] || sql postgres 'ALTER DATABASE portable SET standard_conforming_strings = off'
     migrations/migrate portable dbname=portable >/dev/null
     new_database released
-    awk 'FNR == 1 { up = 1 } /\+goose Down/ { up = 0 } up' migrations/0000[12]_*.sql | cat - tests/released/1.2/portable.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released
+    tests/support/release.sh portable 1.2 | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released
     test_that both_installations_store_the_same_statuses store_the_same_statuses
     test_that json_is_stored_as_the_server_reads_it /usr/bin/python3 tests/regress/random_json.py "${@:2}"
     test_that deferred_constraints_are_checked_as_by_a_commit /usr/bin/python3 tests/regress/random_deferred.py "${@:2}"

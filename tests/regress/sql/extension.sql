@@ -74,18 +74,3 @@ BEGIN;
 SELECT idempotency_key(drop_the_extension());
 ROLLBACK;
 DROP FUNCTION drop_the_extension;
--- A session that has seen new functions notices when older ones take their place.
-BEGIN;
-CREATE FUNCTION pg_temp.open_attempt() RETURNS text LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN (idempotency_open(jsonb_build_object(
-    'user', 'nobody', 'key', gen_random_uuid(), 'key_format', 'uuid', 'action', 'a',
-    'fingerprint', repeat('0', 64), 'attempt', gen_random_uuid()))).next;
-END
-$$;
-DO $$ BEGIN PERFORM pg_temp.open_attempt(); END $$;
-DROP EXTENSION pg_idempotency CASCADE;
-CREATE EXTENSION pg_idempotency VERSION '1.3';
-\set VERBOSITY terse
-SELECT pg_temp.open_attempt();
-ROLLBACK;
