@@ -503,7 +503,7 @@ BEGIN
       RETURN NEXT 'granted ' || missing;
     ELSIF missing LIKE 'USAGE %' OR missing LIKE '% in place of PUBLIC' THEN
       -- These are only warnings, because a service may work without them, and its update must not
-      -- fail. Installations before 1.3 need no USAGE, and no service calls every routine.
+      -- fail. A service that owns the tables needs no USAGE, and none calls every routine.
       RAISE WARNING 'you may not grant %', missing USING HINT = hint;
     ELSE
       RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;
@@ -536,7 +536,7 @@ END
 $$;
 -- The version and the settings, in PL/pgSQL.
 
--- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
+-- idempotency-doctor reads the version from the text of this function, so its body keeps this shape.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '2.0'$$;
 
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
@@ -2944,7 +2944,7 @@ BEGIN
   RETURN @extschema@.idempotency_fingerprint($1, $2, pg_catalog.convert_to($3, 'UTF8'));
 END
 $$;
--- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
+-- The header Idempotency-Key, and the HTTP functions for code in SQL, in PL/pgSQL.
 
 -- Keep this function a single SQL expression without a SET clause, so that the planner can inline
 -- it and save the cost of a call.
@@ -3032,8 +3032,8 @@ RETURN value IN ('undefined', 'null', 'None', 'NaN', '[object Object]',
 COMMENT ON FUNCTION @extschema@.idempotency_is_placeholder IS
 'Internal: whether a header is the text that a missing variable turns into.';
 
--- Versions before 1.8 accepted a placeholder as a key, so it stays valid for as long as it is
--- stored.
+-- Rows of format 5 and earlier can have a placeholder as their key, which stays valid for as long
+-- as it is stored.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_stored(principal uuid, id uuid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -3132,12 +3132,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The label "(header) " records that a client, and not a step, has chosen this key. Libraries of
-  -- 1.2 also claim the keys of their steps through this function, and always set key_format to
-  -- "text" for that. So with "text" the key may be a step's, and we omit the label.
-  IF could_be_step AND action <> ''
-    AND @extschema@.idempotency_setting('key_format'::text) <> 'text'
-  THEN
+  -- The label "(header) " records that a client, and not a step, has chosen this key.
+  IF could_be_step AND action <> '' THEN
     label := '(header) ';
   END IF;
   claim := @extschema@.idempotency_claim(
@@ -4729,12 +4725,11 @@ BEGIN
   -- Every mode counts as a write except AccessShareLock (SELECT) and RowShareLock (SELECT FOR
   -- UPDATE).
   --
-  -- On the table of keys, only RowShareLock counts, because the libraries of version 1.2 report the
-  -- effect of a step by locking the step's row. A write lock there proves nothing, because our own
-  -- claim has taken it.
+  -- A lock on the table of keys proves nothing, because our own claim has taken it.
   PERFORM FROM pg_locks
-  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
-  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
+  WHERE pid = pg_backend_pid() AND locktype = 'relation'
+  AND mode NOT IN ('AccessShareLock', 'RowShareLock')
+  AND coalesce(pg_partition_root(relation), relation) <> keys
   AND NOT EXISTS (
     SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't')
     -- OFFSET 0 makes the planner look up pg_class once for each lock, and not join all of it.
@@ -4874,19 +4869,16 @@ BEGIN
 
   -- We are called for a step. A client can compute a step's key and send it as its own key, so the
   -- stored row may be a client's. Such a row has a label, such as "(header) ", before its action.
-  -- We cannot tell by comparing actions, because the C++ library of 1.2 gave a step the same action
-  -- as its request.
+  -- We cannot tell by comparing actions, because a step of format 2 can have the same action as its
+  -- request.
   IF is_step THEN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
   -- We are called for a key from a header. The stored row is a step if its action extends the given
-  -- action: "POST /orders charge" is the step "charge" of "POST /orders". (The C++ library of 1.2
-  -- did not append the step's name.) We also test the reverse, because libraries of 1.2 pass the
-  -- key of a step as if it came from a header.
+  -- action: "POST /orders charge" is the step "charge" of "POST /orders".
   IF action IS NOT NULL THEN
-    RETURN (starts_with(stored, action || ' ')
-      OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
+    RETURN starts_with(stored, action || ' ') IS TRUE;
   END IF;
 
   -- idempotency_find_request passes no action that we could compare with the stored action. A
@@ -4996,7 +4988,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
 --   response_status  100 at first, and 101 once the handler has committed a write: the mark
 --   response_body    expires_at        when a stored response will expire, by its ttl
 --                    keep_until        how long the row stays if it gets no response
---                    takeover_seconds  takeover_after of the session that claimed it (since 1.8)
+--                    takeover_seconds  takeover_after of the session that claimed it, if recorded
 --                    first_status      the status of an unstored response that ended the attempt
 --
 -- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
@@ -5110,8 +5102,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
 -- Clients usually time out after 10 or 30 seconds, so their retry meets an attempt that is older
 -- than the wait limit, and often still alive. For a minute we therefore add the attempt's age to
 -- the 409, which allows the library to wait if it can spare a thread. The reply still tells the
--- library to send the 409, and not to wait, because a library of 1.7 does not limit its waiting
--- retries, which could then occupy all of its threads.
+-- library to send the 409, and not to wait, because a library that does not limit its waiting
+-- retries would let them occupy all of its threads.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_age_of_slow_attempt(began timestamptz)
 RETURNS bigint
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL SAFE
@@ -5166,8 +5158,7 @@ BEGIN
   -- attempt id, or a repeated idempotency_close would think that this attempt still had its mark.
   --
   -- We also overwrite an unmarked row, even if a retry has claimed it meanwhile. That retry then
-  -- fails at its mark, before its write commits. Before version 1.7, the claim did not include the
-  -- action and the fingerprint, so we use placeholders if they are missing.
+  -- fails at its mark, before its write commits.
   EXECUTE format($query$
     INSERT INTO %s AS k (principal_id, key, action, request_sha256, response_status, response_body,
       resource_id, created_at, expires_at)
@@ -5176,8 +5167,7 @@ BEGIN
     SET response_status = 101, response_body = $5, resource_id = $6, created_at = $7,
       expires_at = $8
     WHERE k.state = 'in_progress' AND k.response_status = 100$query$, keys)
-  USING principal, id, coalesce(claim ->> 'action', '(unknown)'),
-    decode(coalesce(claim ->> 'fingerprint', repeat('0', 64)), 'hex'),
+  USING principal, id, claim ->> 'action', decode(claim ->> 'fingerprint', 'hex'),
     body, gen_random_uuid(), claimed_at, keep_until;
   EXECUTE format('SELECT created_at = $3 FROM %s WHERE principal_id = $1 AND key = $2', keys)
   INTO is_ours
@@ -6203,7 +6193,7 @@ DECLARE
   is_unfinished text := format('(%s OR response_status = 102)', is_held);
   is_redirect text := $sql$(abs(response_status::integer) IN (307, 308)
     OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308')) IS TRUE$sql$;
-  -- Steps, and attempts from before version 1.8, have not recorded this setting.
+  -- Steps have not recorded this setting, and neither have all attempts of the formats 4 and 5.
   own_takeover_after text := $sql$CASE state WHEN 'in_progress'
     THEN (response_body ->> 'takeover_seconds')::integer * interval '1s' END$sql$;
   method constant text := '^(?:[(][a-z]+[)] )*(?:POST|PUT|PATCH|DELETE)';
@@ -7145,9 +7135,9 @@ BEGIN
 END
 $$;
 $portable$;
--- Lists the objects of the SQL-only installations 1.0 and 1.2. Later versions list their own
--- objects in the function idempotency_objects, so this file never grows. Each name below lacks its
--- prefix idempotency_.
+-- Lists the objects of the SQL-only installations of the formats 1 and 2. Later installations list
+-- their own objects in the function idempotency_objects, so this file never grows. Each name below
+-- lacks its prefix idempotency_.
 --
 -- The result goes into the setting idempotency_migrate.released, with a line for each object of the
 -- version that is installed.
@@ -7178,10 +7168,10 @@ DECLARE
     'schedule_cleanup()',
     'stats()',
     'waiting'];
-  of_1_0 text[] := ARRAY[
+  of_format_1 text[] := ARRAY[
     'key_of_header(text)',
     'problem(text,text,boolean)'];
-  of_1_2 text[] := ARRAY[
+  of_format_2 text[] := ARRAY[
     'check_size(integer)',
     'configure(text,text)',
     'end(uuid,uuid,integer,text,boolean,uuid,text,jsonb)',
@@ -7196,12 +7186,12 @@ DECLARE
     'store(uuid,uuid,integer,jsonb,uuid)',
     'store_page(uuid,uuid,integer,jsonb,uuid)',
     'version()'];
-  is_1_2 boolean := to_regprocedure(current_setting('idempotency_migrate.home')
+  is_format_2 boolean := to_regprocedure(current_setting('idempotency_migrate.home')
     || '.idempotency_store_page(uuid, uuid, integer, jsonb, uuid)') IS NOT NULL;
 BEGIN
   PERFORM set_config(
     'idempotency_migrate.released', string_agg('idempotency_' || name, E'\n'), true)
-  FROM unnest(of_both || CASE WHEN is_1_2 THEN of_1_2 ELSE of_1_0 END) AS name;
+  FROM unnest(of_both || CASE WHEN is_format_2 THEN of_format_2 ELSE of_format_1 END) AS name;
 END
 $$;
 -- Finds the functions, types, views and triggers that are ours, with their owners and privileges.
@@ -7242,8 +7232,8 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
-  -- Since 1.3, the function idempotency_objects lists the objects of the SQL-only installation. We
-  -- read the list from that function's source, so that none of its code runs.
+  -- The function idempotency_objects lists the objects of the SQL-only installation. We read the
+  -- list from that function's source, so that none of its code runs.
   listed text[] := (
     SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
     FROM pg_proc
@@ -7494,8 +7484,8 @@ BEGIN
         oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
       WHERE is_ours
       AND (substr(name, length('idempotency_') + 1) <> ALL (released)
-        -- The list "released" spares public objects by name. This function of 1.0 was internal, and
-        -- only shares its name with a public function, so drop it too.
+        -- The list "released" spares public objects by name. This function of format 1 was
+        -- internal, and only shares its name with a public function, so drop it too.
         OR signature = 'idempotency_key_of_header(text)'
         -- Drop an object of another role too. The caller cannot replace such an object, but may
         -- drop it if the caller owns the schema.
@@ -7816,8 +7806,8 @@ END
 $$;
 -- Deletes the copy of the keys that Citus leaves on the coordinator when it distributes the table,
 -- because neither the cleanup nor idempotency_erase reaches that copy. The table may have been
--- distributed by a tool that does not delete the copy: goose, or an earlier version of
--- migrations/migrate. So this file runs in every update.
+-- distributed by a tool that does not delete the copy, such as goose. So this file runs in every
+-- update.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');

@@ -1,4 +1,4 @@
-// The HTTP functions of versions 1.0 and 1.2: idempotency_find_request, idempotency_begin_request, idempotency_end_request and
+// The HTTP functions for code in SQL: idempotency_find_request, idempotency_begin_request, idempotency_end_request and
 // idempotency_end_with_headers. They share their rules with idempotency_open and idempotency_close.
 #include <string>
 
@@ -40,10 +40,7 @@ Claim claim_request(const KeyTable& table, const Request& request, std::string_v
 /// Claims a key that could be that of a step.
 Claim claim_beside_steps(const KeyTable& table, const Request& request, std::string_view correlation_id) {
     Request labelled = request;
-    // Libraries of 1.2 run their steps with this function, always in the format text.
-    if (settings::key_format() != KeyFormat::text) {
-        labelled.action = labels::action_of_header(request.action);
-    }
+    labelled.action = labels::action_of_header(request.action);
     const Claim result = claim_request(table, labelled, correlation_id);
     if (result.outcome == Outcome::replay &&
         labels::header_has_found_step(table.schema(), request.principal_id, request.key, request.action)) {

@@ -12,7 +12,7 @@
 namespace idempotency {
 
 /// Whether the client has sent the text that a missing variable turns into, such as "undefined". All of its requests
-/// would share that key. Versions before 1.8 accepted such a key, so it stays valid for as long as it is stored.
+/// would share that key. Rows of format 5 and earlier can have such a key, which stays valid while it is stored.
 /// @param value the value of the header Idempotency-Key
 [[nodiscard]] bool is_new_placeholder(Oid function, const Uuid& principal_id, const Uuid& key, std::string_view value);
 

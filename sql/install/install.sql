@@ -43,7 +43,7 @@ BEGIN
       RETURN NEXT 'granted ' || missing;
     ELSIF missing LIKE 'USAGE %' OR missing LIKE '% in place of PUBLIC' THEN
       -- These are only warnings, because a service may work without them, and its update must not
-      -- fail. Installations before 1.3 need no USAGE, and no service calls every routine.
+      -- fail. A service that owns the tables needs no USAGE, and none calls every routine.
       RAISE WARNING 'you may not grant %', missing USING HINT = hint;
     ELSE
       RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;

@@ -34,8 +34,8 @@ BEGIN
         oid oid, kind text, name text, object text, signature text, owner oid, is_ours boolean)
       WHERE is_ours
       AND (substr(name, length('idempotency_') + 1) <> ALL (released)
-        -- The list "released" spares public objects by name. This function of 1.0 was internal, and
-        -- only shares its name with a public function, so drop it too.
+        -- The list "released" spares public objects by name. This function of format 1 was
+        -- internal, and only shares its name with a public function, so drop it too.
         OR signature = 'idempotency_key_of_header(text)'
         -- Drop an object of another role too. The caller cannot replace such an object, but may
         -- drop it if the caller owns the schema.

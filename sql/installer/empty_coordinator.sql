@@ -1,7 +1,7 @@
 -- Deletes the copy of the keys that Citus leaves on the coordinator when it distributes the table,
 -- because neither the cleanup nor idempotency_erase reaches that copy. The table may have been
--- distributed by a tool that does not delete the copy: goose, or an earlier version of
--- migrations/migrate. So this file runs in every update.
+-- distributed by a tool that does not delete the copy, such as goose. So this file runs in every
+-- update.
 DO $$
 DECLARE
   keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');

@@ -36,8 +36,8 @@ DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
   is_portable boolean := current_setting('idempotency_migrate.installed') = 'portable';
-  -- Since 1.3, the function idempotency_objects lists the objects of the SQL-only installation. We
-  -- read the list from that function's source, so that none of its code runs.
+  -- The function idempotency_objects lists the objects of the SQL-only installation. We read the
+  -- list from that function's source, so that none of its code runs.
   listed text[] := (
     SELECT string_to_array(split_part(prosrc, '''', 2), E'\n')
     FROM pg_proc

@@ -1,6 +1,6 @@
--- Lists the objects of the SQL-only installations 1.0 and 1.2. Later versions list their own
--- objects in the function idempotency_objects, so this file never grows. Each name below lacks its
--- prefix idempotency_.
+-- Lists the objects of the SQL-only installations of the formats 1 and 2. Later installations list
+-- their own objects in the function idempotency_objects, so this file never grows. Each name below
+-- lacks its prefix idempotency_.
 --
 -- The result goes into the setting idempotency_migrate.released, with a line for each object of the
 -- version that is installed.
@@ -31,10 +31,10 @@ DECLARE
     'schedule_cleanup()',
     'stats()',
     'waiting'];
-  of_1_0 text[] := ARRAY[
+  of_format_1 text[] := ARRAY[
     'key_of_header(text)',
     'problem(text,text,boolean)'];
-  of_1_2 text[] := ARRAY[
+  of_format_2 text[] := ARRAY[
     'check_size(integer)',
     'configure(text,text)',
     'end(uuid,uuid,integer,text,boolean,uuid,text,jsonb)',
@@ -49,11 +49,11 @@ DECLARE
     'store(uuid,uuid,integer,jsonb,uuid)',
     'store_page(uuid,uuid,integer,jsonb,uuid)',
     'version()'];
-  is_1_2 boolean := to_regprocedure(current_setting('idempotency_migrate.home')
+  is_format_2 boolean := to_regprocedure(current_setting('idempotency_migrate.home')
     || '.idempotency_store_page(uuid, uuid, integer, jsonb, uuid)') IS NOT NULL;
 BEGIN
   PERFORM set_config(
     'idempotency_migrate.released', string_agg('idempotency_' || name, E'\n'), true)
-  FROM unnest(of_both || CASE WHEN is_1_2 THEN of_1_2 ELSE of_1_0 END) AS name;
+  FROM unnest(of_both || CASE WHEN is_format_2 THEN of_format_2 ELSE of_format_1 END) AS name;
 END
 $$;

@@ -66,7 +66,7 @@ DECLARE
   is_unfinished text := format('(%s OR response_status = 102)', is_held);
   is_redirect text := $sql$(abs(response_status::integer) IN (307, 308)
     OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308')) IS TRUE$sql$;
-  -- Steps, and attempts from before version 1.8, have not recorded this setting.
+  -- Steps have not recorded this setting, and neither have all attempts of the formats 4 and 5.
   own_takeover_after text := $sql$CASE state WHEN 'in_progress'
     THEN (response_body ->> 'takeover_seconds')::integer * interval '1s' END$sql$;
   method constant text := '^(?:[(][a-z]+[)] )*(?:POST|PUT|PATCH|DELETE)';

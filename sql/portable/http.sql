@@ -1,4 +1,4 @@
--- The header Idempotency-Key, and the HTTP functions of versions 1.0 and 1.2, in PL/pgSQL.
+-- The header Idempotency-Key, and the HTTP functions for code in SQL, in PL/pgSQL.
 
 -- Keep this function a single SQL expression without a SET clause, so that the planner can inline
 -- it and save the cost of a call.
@@ -86,8 +86,8 @@ RETURN value IN ('undefined', 'null', 'None', 'NaN', '[object Object]',
 COMMENT ON FUNCTION @extschema@.idempotency_is_placeholder IS
 'Internal: whether a header is the text that a missing variable turns into.';
 
--- Versions before 1.8 accepted a placeholder as a key, so it stays valid for as long as it is
--- stored.
+-- Rows of format 5 and earlier can have a placeholder as their key, which stays valid for as long
+-- as it is stored.
 CREATE FUNCTION @extschema@.idempotency_is_stored(principal uuid, id uuid)
 RETURNS boolean
 LANGUAGE plpgsql
@@ -186,12 +186,8 @@ BEGIN
     RETURN;
   END IF;
 
-  -- The label "(header) " records that a client, and not a step, has chosen this key. Libraries of
-  -- 1.2 also claim the keys of their steps through this function, and always set key_format to
-  -- "text" for that. So with "text" the key may be a step's, and we omit the label.
-  IF could_be_step AND action <> ''
-    AND @extschema@.idempotency_setting('key_format'::text) <> 'text'
-  THEN
+  -- The label "(header) " records that a client, and not a step, has chosen this key.
+  IF could_be_step AND action <> '' THEN
     label := '(header) ';
   END IF;
   claim := @extschema@.idempotency_claim(

@@ -1,6 +1,6 @@
 -- The version and the settings, in PL/pgSQL.
 
--- Services of 1.3 and idempotency-doctor read the version from the text of this function, so its body keeps this shape.
+-- idempotency-doctor reads the version from the text of this function, so its body keeps this shape.
 CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STABLE AS $$SELECT '@version@'$$;
 
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.

@@ -12,12 +12,11 @@ BEGIN
   -- Every mode counts as a write except AccessShareLock (SELECT) and RowShareLock (SELECT FOR
   -- UPDATE).
   --
-  -- On the table of keys, only RowShareLock counts, because the libraries of version 1.2 report the
-  -- effect of a step by locking the step's row. A write lock there proves nothing, because our own
-  -- claim has taken it.
+  -- A lock on the table of keys proves nothing, because our own claim has taken it.
   PERFORM FROM pg_locks
-  WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
-  AND (mode = 'RowShareLock') = (coalesce(pg_partition_root(relation), relation) = keys)
+  WHERE pid = pg_backend_pid() AND locktype = 'relation'
+  AND mode NOT IN ('AccessShareLock', 'RowShareLock')
+  AND coalesce(pg_partition_root(relation), relation) <> keys
   AND NOT EXISTS (
     SELECT FROM pg_class WHERE oid = relation AND relkind IN ('i', 'I', 'S', 't')
     -- OFFSET 0 makes the planner look up pg_class once for each lock, and not join all of it.

@@ -26,19 +26,16 @@ BEGIN
 
   -- We are called for a step. A client can compute a step's key and send it as its own key, so the
   -- stored row may be a client's. Such a row has a label, such as "(header) ", before its action.
-  -- We cannot tell by comparing actions, because the C++ library of 1.2 gave a step the same action
-  -- as its request.
+  -- We cannot tell by comparing actions, because a step of format 2 can have the same action as its
+  -- request.
   IF is_step THEN
     RETURN (stored ~ labels) IS TRUE;
   END IF;
 
   -- We are called for a key from a header. The stored row is a step if its action extends the given
-  -- action: "POST /orders charge" is the step "charge" of "POST /orders". (The C++ library of 1.2
-  -- did not append the step's name.) We also test the reverse, because libraries of 1.2 pass the
-  -- key of a step as if it came from a header.
+  -- action: "POST /orders charge" is the step "charge" of "POST /orders".
   IF action IS NOT NULL THEN
-    RETURN (starts_with(stored, action || ' ')
-      OR starts_with(action, regexp_replace(stored, labels, '') || ' ')) IS TRUE;
+    RETURN starts_with(stored, action || ' ') IS TRUE;
   END IF;
 
   -- idempotency_find_request passes no action that we could compare with the stored action. A

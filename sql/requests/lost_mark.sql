@@ -38,8 +38,7 @@ BEGIN
   -- attempt id, or a repeated idempotency_close would think that this attempt still had its mark.
   --
   -- We also overwrite an unmarked row, even if a retry has claimed it meanwhile. That retry then
-  -- fails at its mark, before its write commits. Before version 1.7, the claim did not include the
-  -- action and the fingerprint, so we use placeholders if they are missing.
+  -- fails at its mark, before its write commits.
   EXECUTE format($query$
     INSERT INTO %s AS k (principal_id, key, action, request_sha256, response_status, response_body,
       resource_id, created_at, expires_at)
@@ -48,8 +47,7 @@ BEGIN
     SET response_status = 101, response_body = $5, resource_id = $6, created_at = $7,
       expires_at = $8
     WHERE k.state = 'in_progress' AND k.response_status = 100$query$, keys)
-  USING principal, id, coalesce(claim ->> 'action', '(unknown)'),
-    decode(coalesce(claim ->> 'fingerprint', repeat('0', 64)), 'hex'),
+  USING principal, id, claim ->> 'action', decode(claim ->> 'fingerprint', 'hex'),
     body, gen_random_uuid(), claimed_at, keep_until;
   EXECUTE format('SELECT created_at = $3 FROM %s WHERE principal_id = $1 AND key = $2', keys)
   INTO is_ours

@@ -7,7 +7,7 @@
 --   response_status  100 at first, and 101 once the handler has committed a write: the mark
 --   response_body    expires_at        when a stored response will expire, by its ttl
 --                    keep_until        how long the row stays if it gets no response
---                    takeover_seconds  takeover_after of the session that claimed it (since 1.8)
+--                    takeover_seconds  takeover_after of the session that claimed it, if recorded
 --                    first_status      the status of an unstored response that ended the attempt
 --
 -- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
@@ -121,8 +121,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
 -- Clients usually time out after 10 or 30 seconds, so their retry meets an attempt that is older
 -- than the wait limit, and often still alive. For a minute we therefore add the attempt's age to
 -- the 409, which allows the library to wait if it can spare a thread. The reply still tells the
--- library to send the 409, and not to wait, because a library of 1.7 does not limit its waiting
--- retries, which could then occupy all of its threads.
+-- library to send the 409, and not to wait, because a library that does not limit its waiting
+-- retries would let them occupy all of its threads.
 CREATE FUNCTION @extschema@.idempotency_age_of_slow_attempt(began timestamptz)
 RETURNS bigint
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL SAFE

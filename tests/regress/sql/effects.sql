@@ -37,7 +37,6 @@ ROLLBACK TO handler;
 SELECT end_page(200);
 ROLLBACK;
 SELECT after('SELECT FROM notes FOR UPDATE', 200);
--- A library locks the key of a step, whose effect another transaction has committed.
 SELECT after('SELECT FROM idempotency_keys FOR KEY SHARE', 200);
 -- A write beside the one that failed is an effect.
 BEGIN;

@@ -64,13 +64,6 @@ SELECT end_attempt(1, 201, :marked), end_attempt(1, 201, :single);
 SELECT next, status
 FROM idempotency_close((current_setting('test.claim_1')::jsonb || '{"xid": "1000000000000"}')::json, '{"status": 201, "marked": true}');
 
--- The claim of an older session does not have its request, so the key refuses every request.
-SELECT attempt(7, 1);
-DELETE FROM idempotency_keys;
-SELECT next, status
-FROM idempotency_close((current_setting('test.claim_1')::jsonb - '{action,fingerprint}'::text[])::json, '{"status": 201, "marked": true}');
-SELECT attempt(7, 2);
-
 -- One transaction has no mark.
 SELECT try($$SELECT open(8), close('{"status": 200, "marked": true}')$$);
 DROP FUNCTION outcome, lose_and_retry;

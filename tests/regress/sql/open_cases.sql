@@ -13,7 +13,7 @@ EXCEPTION WHEN SQLSTATE 'IK000' OR object_not_in_prerequisite_state THEN
 END
 $$;
 
--- A key from before version 1.8 has no takeover_seconds, so this session's five minutes apply to it.
+-- A key of format 4 has no takeover_seconds, so this session's five minutes apply to it.
 CREATE FUNCTION judge(status integer, first_status integer, minutes integer, own_minutes integer,
   OUT state text, OUT says_unknown boolean[], OUT retry text)
 LANGUAGE plpgsql AS $$

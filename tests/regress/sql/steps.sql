@@ -1,7 +1,7 @@
 -- Requests in steps: each step has a key of its own, and the first one binds the key of the request.
 \a \t
 \set principal '''00000000-0000-7000-8000-000000000001'''
--- A step runs once, and a retry gets its result. Its key is that of version 1.2.
+-- A step runs once, and a retry gets its result. Its key is that of format 2.
 SELECT open(1, '{"step": "reserve"}'), close('{}', '{"seat":7}');
 SELECT open(1, '{"step": "reserve"}');
 SELECT action, response_status, key = idempotency_key(:principal, key(1)::text, 'step reserve') FROM idempotency_keys ORDER BY action;
@@ -27,7 +27,7 @@ SELECT open(1);
 BEGIN;
 SELECT open(1, '{"step": "late"}'), close('{}', '1');
 ROLLBACK;
--- A library of version 1.2 finishes what a newer one began.
+-- Code in SQL finishes what a library began.
 SELECT open(2, '{"step": "reserve"}'), close('{}', '2');
 SELECT (idempotency_begin_request(:principal, key(2)::text, 'x', sha256('x'))).status, (idempotency_end_request(:principal, key(2)::text, 204)).stored;
 -- And the other way round.
@@ -57,13 +57,14 @@ SELECT open_as_step(4, jsonb_build_object('form_keys', ARRAY[step_key(4)], 'by_s
 SELECT n, open(n, '{"step": "debit"}') FROM generate_series(2, 4) AS n;
 -- Such a header is still a key, since services send derived keys to each other.
 SELECT n, open_as_step(n), begin_as_step(n), (idempotency_find_request(:principal, step_key(n))).status FROM generate_series(2, 4) AS n;
--- Libraries of 1.2 run their steps with that function and the format text. The packages add the name to the action.
+-- The same holds where any text is a key.
 SET idempotency.key_format = text;
-SELECT begin_as_step(5), end_as_step(5), begin_as_step(5, 'orders.create debit'), begin_as_step(2, 'orders.create debit');
-SELECT begin_as_step(6, 'orders.create debit'), end_as_step(6), begin_as_step(6), open_as_step(6), open(6, '{"step": "debit"}');
-SELECT begin_as_step(1, 'orders.create debit');
--- The C++ library of 1.2 does not, and its steps are done too.
-SELECT open(5, '{"step": "debit"}');
+SELECT begin_as_step(5), end_as_step(5), open(5, '{"step": "debit"}');
+SELECT begin_as_step(1);
+-- A step of format 2 can have the action of its request, and is done too.
+SELECT outcome, idempotency_complete(:principal, step_key(6)::uuid, 200, '"paid"')
+FROM idempotency_begin(:principal, step_key(6)::uuid, 'orders.create', sha256('x'));
+SELECT open(6, '{"step": "debit"}');
 -- Other keys leave the action as it is.
 SELECT open(7, '{"key": "order-7"}'), close('{"status": 204}');
 SELECT action FROM idempotency_keys WHERE key = idempotency_key('order-7');
