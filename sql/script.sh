@@ -13,5 +13,6 @@ case $* in
 esac
 cd "$(dirname "$0")"
 
+name_statuses=$(sed -nE 's,^#define ([A-Z_]+) ([0-9]+)$,s/@\1@/\2/g,p' statuses.h)
 grep '\.sql$' order | grep -v "^$other/" | xargs cat |
-  sed -E 's/^CREATE (FUNCTION|PROCEDURE|VIEW) /CREATE OR REPLACE \1 /'
+  sed -E -e 's/^CREATE (FUNCTION|PROCEDURE|VIEW) /CREATE OR REPLACE \1 /' -e "$name_statuses"

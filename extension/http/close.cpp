@@ -98,7 +98,7 @@ void forbid_writes() {
     }
 }
 
-/// Stores a row with the request's fingerprint and status_in_steps, but no response. From then on the key is "bound":
+/// Stores a row with the request's fingerprint and STATUS_IN_STEPS, but no response. From then on the key is "bound":
 /// only a request with the same fingerprint can claim it.
 /// @param is_form whether the key comes from a form, in which case the request may replace a draft
 /// @return a claim with Outcome::started if the key is now bound to this request, by this call or an earlier one
@@ -112,7 +112,7 @@ Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form)
         result = labels::claim_over_draft(table, request).claim;
     }
     if (result.outcome == Outcome::started) {
-        complete(table, request.principal_id, request.key, {status_in_steps, {}, {}});
+        complete(table, request.principal_id, request.key, {STATUS_IN_STEPS, {}, {}});
     }
     return result;
 }

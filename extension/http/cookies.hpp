@@ -1,4 +1,5 @@
-// Stores and replays the cookies that a route lists in its rule replay_cookies. sql/requests/cookies.sql has their format.
+// Stores and replays the cookies that a route lists in its rule replay_cookies. sql/requests/cookies.sql has their
+// format.
 #pragma once
 
 #include <string>

@@ -20,9 +20,8 @@ struct Deleted {
 
 /// The condition of idempotency_state_of_attempt, which we must not call as the table's owner. A key that has expired
 /// cannot be running, so time plays no part.
-constexpr const char* is_open_case =
-    "response_status = 101 AND state = 'in_progress'"
-    " AND NOT response_body @? '$.first_status ? (@ < 500 && @ != 408)'";
+constexpr const char* is_open_case = "state = 'in_progress' AND response_status = " SQL_STATUS_MARKED
+                                     " AND NOT response_body @? '$.first_status ? (@ < 500 && @ != 408)'";
 
 std::int64_t batch_size_of(const pg::Arguments& arguments) {
     if (arguments.is_null(0)) {

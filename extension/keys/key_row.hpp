@@ -6,10 +6,16 @@
 
 #include "core/uuid.hpp"
 #include "pg/server.hpp"
+#include "statuses.h"
+
+// The statuses as string literals, for the text of a statement.
+#define SQL_STATUS_UNMARKED CppAsString2(STATUS_UNMARKED)
+#define SQL_STATUS_MARKED CppAsString2(STATUS_MARKED)
 
 namespace idempotency {
 
-/// One run of a handler with own commits. sql/requests/own_commits.sql describes how idempotency_keys stores an attempt.
+/// One run of a handler with own commits. sql/requests/own_commits.sql describes how idempotency_keys stores an
+/// attempt.
 struct Attempt {
     Uuid id;
     TimestampTz keep_until;  ///< when the row of the key expires if no response is ever stored
@@ -30,13 +36,6 @@ struct Request {
     std::optional<Attempt> attempt = {};  ///< set only with own commits
 };
 
-/// The status in the row of a request that has committed steps, but has no response yet. HTTP calls 102 "Processing".
-inline constexpr std::int16_t status_in_steps = 102;
-
-/// The statuses in the row of an attempt with own commits, before and after its first write.
-inline constexpr std::int16_t status_unmarked = 100;
-inline constexpr std::int16_t status_marked = 101;
-
 /// The final response to a request.
 struct Response {
     std::int16_t status = 0;
@@ -53,7 +52,7 @@ struct StoredKey {
     TimestampTz created_at = 0;
     TimestampTz expires_at = 0;
 
-    [[nodiscard]] bool is_in_steps() const noexcept { return completed && response.status == status_in_steps; }
+    [[nodiscard]] bool is_in_steps() const noexcept { return completed && response.status == STATUS_IN_STEPS; }
 };
 
 /// The row of a key that this transaction has claimed.

@@ -227,8 +227,8 @@ std::optional<StartedRow> KeyTable::insert_attempt(const Request& request, const
     static const std::string sql =
         "INSERT INTO %s.idempotency_keys (principal_id, key, action, request_sha256, created_at, expires_at,"
         " resource_id, response_status, response_body)"
-        " VALUES ($1, $2, $3, $4, $5, $6, $7, 100,"
-        " pg_catalog.jsonb_build_object('keep_until', $6, 'expires_at', $8, 'takeover_seconds', $9))"
+        " VALUES ($1, $2, $3, $4, $5, $6, $7, " SQL_STATUS_UNMARKED
+        ", pg_catalog.jsonb_build_object('keep_until', $6, 'expires_at', $8, 'takeover_seconds', $9))"
         " ON CONFLICT (principal_id, key) DO NOTHING";
     static const std::string sql_with_table = sql + " RETURNING tableoid";
     static pg::Statement statement(sql.c_str());
@@ -315,7 +315,7 @@ std::optional<StoredKey> KeyTable::find(const Uuid& principal_id, const Uuid& ke
     }
     const std::int16_t status = DatumGetInt16(pg::column(3).value_or(Int16GetDatum(0)));
     StoredKey found{is_true(1), is_true(2), false, {}, time_in(6), time_in(7)};
-    found.is_attempt = !found.completed && (status == status_unmarked || status == status_marked);
+    found.is_attempt = !found.completed && (status == STATUS_UNMARKED || status == STATUS_MARKED);
     if (found.completed) {
         const std::optional<Datum> resource_id = pg::column(5);
         found.response = {status, body_in(4), resource_id ? std::optional(pg::uuid_of(*resource_id)) : std::nullopt};
@@ -349,14 +349,15 @@ void KeyTable::remove_in_steps(const Request& request) const {
         " AND request_sha256::pg_catalog.bytea OPERATOR(pg_catalog.=) $4");
     search(statement, {request.principal_id,
                        request.key,
-                       {INT2OID, Int16GetDatum(status_in_steps)},
+                       {INT2OID, Int16GetDatum(STATUS_IN_STEPS)},
                        {BYTEAOID, request.request_sha256}});
 }
 
 std::optional<LockedAttempt> KeyTable::lock_attempt(const Uuid& principal_id, const Uuid& key,
                                                     const Uuid& attempt) const {
     static pg::Statement statement(
-        "SELECT response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) 101, created_at::pg_catalog.timestamptz,"
+        "SELECT response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) " SQL_STATUS_MARKED
+        ", created_at::pg_catalog.timestamptz,"
         " (response_body::pg_catalog.jsonb OPERATOR(pg_catalog.->>) 'expires_at')::pg_catalog.timestamptz"
         " FROM %s.idempotency_keys"
         " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"

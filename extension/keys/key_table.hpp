@@ -73,7 +73,7 @@ public:
     /// Deletes the row if it has expired when the request is called.
     void remove_expired(const Request& request) const;
 
-    /// Deletes the row if it belongs to this request, and has the status status_in_steps.
+    /// Deletes the row if it belongs to this request, and has the status STATUS_IN_STEPS.
     /// @throws pg::ServerError IK001 if the wait for another transaction reached its limit
     void remove_in_steps(const Request& request) const;
 

@@ -56,12 +56,12 @@ Oid role_for(const OwnedTable& table) {
 void lock_on_worker(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     static pg::Statement try_lock(
         "SELECT FROM %s.idempotency_keys"
-        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
-        " FOR UPDATE SKIP LOCKED");
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
+        " AND state = 'in_progress' AND response_status = " SQL_STATUS_UNMARKED " FOR UPDATE SKIP LOCKED");
     static pg::Statement find(
         "SELECT FROM %s.idempotency_keys"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
-        " AND state = 'in_progress' AND response_status = 100");
+        " AND state = 'in_progress' AND response_status = " SQL_STATUS_UNMARKED);
     const TimestampTz deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), LockTimeout);
     while (try_lock.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0 &&
            find.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) > 0) {
@@ -93,8 +93,9 @@ void lock_on_worker(const OwnedTable& table, const Uuid& principal_id, const Uui
 /// @throws pg::ServerError IK008 if the key does not belong to this attempt
 void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt, bool always) {
     static pg::Statement first_mark(
-        "UPDATE %s.idempotency_keys SET response_status = 101"
-        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 100"
+        "UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_MARKED
+        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
+        " AND state = 'in_progress' AND response_status = " SQL_STATUS_UNMARKED
         " RETURNING CASE WHEN response_body ? 'first_status' THEN response_body ->> 'keep_until' END");
     // If an attempt ends without a mark or a stored response, its row stays for takeover_after at most. If the handler
     // still writes in that time, we extend the row's life to keep_until, the time until which we keep an unknown
@@ -104,7 +105,7 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
     static pg::Statement earlier_mark(
         "SELECT FROM %s.idempotency_keys"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
-        " AND state = 'in_progress' AND response_status = 101");
+        " AND state = 'in_progress' AND response_status = " SQL_STATUS_MARKED);
     const pg::Spi spi;
     const pg::AsOwner as_owner(role_for(table), SECURITY_NOFORCE_RLS);
     const pg::LocalSettings settings;
@@ -131,10 +132,9 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
 void mark_claimed_key(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     // This runs as the role that has just inserted the row. The update of a new row checks its foreign key again, and
     // as the owner we could not defer that check.
-    static pg::Statement mark_new_row(
-        "UPDATE %s.idempotency_keys SET response_status = 101"
-        " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
-        " AND resource_id OPERATOR(pg_catalog.=) $3");
+    static pg::Statement mark_new_row("UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_MARKED
+                                      " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
+                                      " AND resource_id OPERATOR(pg_catalog.=) $3");
     const pg::Spi spi;
     const pg::LocalSettings settings;
     avoid_scans(settings);
@@ -144,10 +144,10 @@ void mark_claimed_key(const char* schema, const Uuid& principal_id, const Uuid& 
 }
 
 void unmark_lost_claim(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
-    static pg::Statement unmark(
-        "UPDATE %s.idempotency_keys SET response_status = 100"
-        " WHERE principal_id = $1 AND key = $2 AND resource_id = $3 AND state = 'in_progress' AND response_status = 101"
-        " AND NOT response_body ? 'first_status'");
+    static pg::Statement unmark("UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_UNMARKED
+                                " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
+                                " AND state = 'in_progress' AND response_status = " SQL_STATUS_MARKED
+                                " AND NOT response_body ? 'first_status'");
     const pg::Spi spi;
     const pg::LocalSettings settings;
     avoid_scans(settings);

@@ -135,7 +135,7 @@ BEGIN
     EXECUTE format($query$
       SELECT count(*)
       FROM %s
-      WHERE response_status = 101 AND state = 'in_progress'
+      WHERE response_status = @STATUS_MARKED@ AND state = 'in_progress'
       AND NOT response_body @? '$.first_status ? (@ < 500 && @ != 408)'$query$, partition)
     INTO open_cases;
 

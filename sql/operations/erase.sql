@@ -51,7 +51,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 --
 --   a row in progress   stays until its attempt has ended, or until its own takeover_after plus one
 --                       day has passed since the claim. Such a row holds no response.
---   the rows of steps   stay while their request is unfinished (status 102), until takeover_after
+--   the rows of steps   stay while their request is unfinished, until takeover_after
 --                       has passed since its latest step began. A request between two steps looks
 --                       the same as one that was given up, so we can only go by the time.
 --   a 307 or 308        stays with the request that has followed it, because a retry finds that
@@ -63,9 +63,10 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   is_held text := $sql$(state = 'in_progress' AND response_body -> 'first_status' IS NULL)$sql$;
-  is_unfinished text := format('(%s OR response_status = 102)', is_held);
+  is_unfinished text := format('(%s OR response_status = @STATUS_IN_STEPS@)', is_held);
   is_redirect text := $sql$(abs(response_status::integer) IN (307, 308)
-    OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308')) IS TRUE$sql$;
+    OR response_status = @STATUS_MARKED@
+      AND response_body ->> 'first_status' IN ('307', '308')) IS TRUE$sql$;
   -- Steps have not recorded this setting, and neither have all attempts of the formats 4 and 5.
   own_takeover_after text := $sql$CASE state WHEN 'in_progress'
     THEN (response_body ->> 'takeover_seconds')::integer * interval '1s' END$sql$;

@@ -119,19 +119,21 @@ BEGIN
   ELSIF starts_with(found.action, '(settled) ') THEN
     outcome := 'settled';
     meaning := 'Its outcome was unknown, and an operator has stored this response.';
-  ELSIF found.is_completed AND found.response_status = 102 THEN
+  ELSIF found.is_completed AND found.response_status = @STATUS_IN_STEPS@ THEN
     outcome := 'in_progress';
     meaning := 'Some of its steps are done, and a retry runs the others.';
   ELSIF found.is_completed THEN
     outcome := 'completed';
     meaning := 'The request has finished with this status, and retries do not run it again.';
-  ELSIF found.response_status = 101 AND found.first_status < 500 AND found.first_status <> 408 THEN
+  ELSIF found.response_status = @STATUS_MARKED@
+    AND found.first_status < 500 AND found.first_status <> 408
+  THEN
     outcome := 'completed';
     meaning := 'The request has finished with this status, but its response could not be stored.';
   ELSIF found.first_status IS NULL AND found.created_at > silent_since THEN
     outcome := 'in_progress';
     meaning := 'The request is running, or its process has died a short time ago.';
-  ELSIF found.response_status = 101 THEN
+  ELSIF found.response_status = @STATUS_MARKED@ THEN
     outcome := 'unknown';
     meaning := 'The request may have changed something, and did not finish. Check your data, '
       'then resolve or release the key.';
@@ -148,7 +150,7 @@ BEGIN
   action := regexp_replace(found.action, '^([(](settled|header)[)] )+', '');
   created_at := found.created_at;
   status := CASE
-    WHEN found.is_completed THEN nullif(abs(found.response_status), 102)
+    WHEN found.is_completed THEN nullif(abs(found.response_status), @STATUS_IN_STEPS@)
     ELSE found.first_status
   END;
   -- While a key is in progress, resource_id holds the id of the attempt. We hide that id, because

@@ -263,7 +263,7 @@ BEGIN
     -- 500.
     EXECUTE format($query$
       UPDATE %s.idempotency_keys
-      SET state = 'in_progress', action = $3, response_status = 101, response_body = $4,
+      SET state = 'in_progress', action = $3, response_status = @STATUS_MARKED@, response_body = $4,
         resource_id = $5, expires_at = $6
       WHERE principal_id = $1 AND key = $2$query$, home)
     USING principal_id, key, substr(held.action, length('(settled) ') + 1),

@@ -344,11 +344,12 @@ BEGIN
   -- match that of its steps, because that keeps a client from reading them (see
   -- sql/requests/labels.sql).
   can_change := format($sql$
-    k.state = 'completed' AND abs(k.response_status) NOT IN (102, 307, 308)
+    k.state = 'completed' AND abs(k.response_status) NOT IN (@STATUS_IN_STEPS@, 307, 308)
     AND NOT EXISTS (
       SELECT FROM (
         SELECT DISTINCT principal_id, request_sha256, action FROM %1$s
-        WHERE ($2 IS NULL OR principal_id = $2) AND response_status BETWEEN 100 AND 102) AS request
+        WHERE ($2 IS NULL OR principal_id = $2)
+        AND response_status BETWEEN @STATUS_UNMARKED@ AND @STATUS_IN_STEPS@) AS request
       WHERE request.principal_id = k.principal_id AND request.request_sha256 = k.request_sha256
       AND starts_with(k.action, regexp_replace(request.action, %2$L, '') || ' '))
     AND NOT EXISTS (

@@ -29,7 +29,7 @@ BEGIN
   silent_since := least(clock_timestamp() - takeover_seconds * interval '1s', silent_since);
   RETURN CASE
     WHEN first_status IS NULL AND created_at > silent_since THEN 'running'
-    WHEN response_status IS DISTINCT FROM 101 THEN 'free'
+    WHEN response_status IS DISTINCT FROM @STATUS_MARKED@ THEN 'free'
     WHEN first_status < 500 AND first_status <> 408 THEN 'finished'
     ELSE 'unknown'
   END;
@@ -72,10 +72,11 @@ BEGIN
     WITH marked AS MATERIALIZED (
       SELECT principal_id, key, action, created_at, response_body
       FROM %s
-      WHERE state = 'in_progress' AND response_status = 101)
+      WHERE state = 'in_progress' AND response_status = @STATUS_MARKED@)
     SELECT principal_id, key, action, created_at, (response_body ->> 'first_status')::integer
     FROM marked
-    WHERE %s.idempotency_state_of_attempt(101, response_body, created_at, $1) = 'unknown'
+    WHERE %s.idempotency_state_of_attempt(
+      @STATUS_MARKED@, response_body, created_at, $1) = 'unknown'
     ORDER BY created_at$query$, keys, home)
   USING silent_since;
 END
@@ -111,7 +112,7 @@ BEGIN
       SELECT created_at, expires_at, (response_body ->> 'first_status')::integer AS first_status,
         (response_body ->> 'takeover_seconds')::integer * interval '1s' AS takeover_after
       FROM %s
-      WHERE response_status = 101 AND state = 'in_progress'
+      WHERE response_status = @STATUS_MARKED@ AND state = 'in_progress'
       OFFSET 0) AS marked -- so that no cast meets the body of a stored response
     WHERE coalesce(first_status >= 500 OR first_status = 408,
       created_at <= least($2 - takeover_after, $1))$query$, keys)
@@ -152,7 +153,7 @@ BEGIN
   ELSIF state = 'completed' THEN
     state := CASE
       WHEN starts_with(action, '(settled) ') THEN 'settled'
-      WHEN status = 102 THEN 'in_steps'
+      WHEN status = @STATUS_IN_STEPS@ THEN 'in_steps'
       ELSE 'finished'
     END;
   END IF;

@@ -326,7 +326,9 @@ BEGIN
     END IF;
   ELSIF stored.expires_at <= coalesce(at, clock_timestamp()) THEN
     RETURN;
-  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN
+  ELSIF stored.state = 'in_progress'
+    AND stored.response_status IN (@STATUS_UNMARKED@, @STATUS_MARKED@)
+  THEN
     -- An attempt with own commits holds the key.
     SELECT p.status, p.headers, p.body INTO status, headers, body
     FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
@@ -334,7 +336,7 @@ BEGIN
     claim := (
       CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
-    IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
+    IF claim.outcome = 'replay' AND claim.response_status = @STATUS_IN_STEPS@ THEN
       RETURN; -- the request has committed a step, but has no response yet
     ELSIF @extschema@.idempotency_could_be_step(id, key)
       AND @extschema@.idempotency_is_of_other_kind(

@@ -62,9 +62,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_time_in IS
 'Internal: when the client made a UUIDv7, by its own clock.';
 
 -- The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
--- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
--- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
--- With an attempt, the new row has the status 100 at once.
+-- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. sql/statuses.h has the other
+-- statuses of a row without a response. With an attempt, the new row is unmarked at once.
 --
 -- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
 -- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
@@ -155,14 +154,14 @@ BEGIN
       + extract(
         epoch FROM @extschema@.idempotency_setting('unknown_outcome_ttl'::text)::interval)));
     times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until, 'takeover_seconds', takeover_seconds);
-    status := 100;
+    status := @STATUS_UNMARKED@;
   END IF;
 
   FOR tries IN 1..1000 LOOP
     BEGIN
       ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', wait_timeout, true) END;
       IF has_steps THEN -- a rollback brings that row back
-        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102 AND k.request_sha256 = sha256;
+        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = @STATUS_IN_STEPS@ AND k.request_sha256 = sha256;
       END IF;
       INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256,
         response_status, response_body, resource_id, created_at, expires_at)
@@ -222,7 +221,7 @@ BEGIN
     IF result.outcome <> 'replay' THEN
       result.created_at := stored.created_at;
       RETURN result;
-    ELSIF stored.response_status IS DISTINCT FROM 102 THEN
+    ELSIF stored.response_status IS DISTINCT FROM @STATUS_IN_STEPS@ THEN
       result := ('replay', stored.response_status, stored.response_body, stored.resource_id, stored.expires_at, stored.created_at, NULL);
       RETURN result;
     END IF;
@@ -425,7 +424,7 @@ BEGIN
     PERFORM set_config('app.principal', NEW.principal_id::text, true);
   END IF;
   PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.ctid = place AND k.state = 'in_progress'
-  AND coalesce(k.response_status, 0) NOT IN (100, 101); -- those of an attempt with own commits
+  AND coalesce(k.response_status, 0) NOT IN (@STATUS_UNMARKED@, @STATUS_MARKED@); -- those of an attempt with own commits
   IF FOUND THEN
     RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key is still in progress', DETAIL = 'This transaction started a key and did not complete it.',
       HINT = 'Call idempotency_complete or idempotency_end_request before COMMIT, or ROLLBACK.';

@@ -211,7 +211,8 @@ BEGIN
     UPDATE %s
     SET response_status = $3, response_body = $4, expires_at = $5
     WHERE principal_id = $1 AND key = $2$query$, keys)
-  USING principal, id, CASE change WHEN 'keep_unmarked' THEN 100 ELSE 101 END,
+  USING principal, id,
+    CASE change WHEN 'keep_unmarked' THEN @STATUS_UNMARKED@ ELSE @STATUS_MARKED@ END,
     times || jsonb_build_object('first_status', status), expiry;
 END
 $$;

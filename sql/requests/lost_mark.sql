@@ -34,7 +34,7 @@ BEGIN
     secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
   body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
 
-  -- Store the key as an unknown outcome, which is a marked row (status 101). The row gets a new
+  -- Store the key as an unknown outcome, which is a marked row. The row gets a new
   -- attempt id, or a repeated idempotency_close would think that this attempt still had its mark.
   --
   -- We also overwrite an unmarked row, even if a retry has claimed it meanwhile. That retry then
@@ -42,11 +42,11 @@ BEGIN
   EXECUTE format($query$
     INSERT INTO %s AS k (principal_id, key, action, request_sha256, response_status, response_body,
       resource_id, created_at, expires_at)
-    VALUES ($1, $2, $3, $4, 101, $5, $6, $7, $8)
+    VALUES ($1, $2, $3, $4, @STATUS_MARKED@, $5, $6, $7, $8)
     ON CONFLICT (principal_id, key) DO UPDATE
-    SET response_status = 101, response_body = $5, resource_id = $6, created_at = $7,
+    SET response_status = @STATUS_MARKED@, response_body = $5, resource_id = $6, created_at = $7,
       expires_at = $8
-    WHERE k.state = 'in_progress' AND k.response_status = 100$query$, keys)
+    WHERE k.state = 'in_progress' AND k.response_status = @STATUS_UNMARKED@$query$, keys)
   USING principal, id, claim ->> 'action', decode(claim ->> 'fingerprint', 'hex'),
     body, gen_random_uuid(), claimed_at, keep_until;
   EXECUTE format('SELECT created_at = $3 FROM %s WHERE principal_id = $1 AND key = $2', keys)

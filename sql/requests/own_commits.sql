@@ -4,7 +4,7 @@
 -- uses the columns that are empty until there is a response:
 --
 --   resource_id      the random id of the attempt that holds the key
---   response_status  100 at first, and 101 once the handler has committed a write: the mark
+--   response_status  STATUS_UNMARKED at first, and STATUS_MARKED once a write has committed
 --   response_body    expires_at        when a stored response will expire, by its ttl
 --                    keep_until        how long the row stays if it gets no response
 --                    takeover_seconds  takeover_after of the session that claimed it, if recorded
@@ -34,7 +34,8 @@ BEGIN
     SELECT resource_id AS attempt, response_status, response_body, request_sha256, created_at
     FROM %s
     WHERE principal_id = $1 AND key = $2
-    AND state = 'in_progress' AND response_status IN (100, 101)$query$, keys)
+    AND state = 'in_progress'
+    AND response_status IN (@STATUS_UNMARKED@, @STATUS_MARKED@)$query$, keys)
   INTO holder
   USING principal, id;
   IF holder.attempt IS NULL THEN
@@ -47,7 +48,7 @@ BEGIN
   USING holder.response_status::integer, holder.response_body, holder.created_at,
     clock_timestamp() - make_interval(secs => takeover_seconds);
 
-  IF holder.response_status = 101 THEN
+  IF holder.response_status = @STATUS_MARKED@ THEN
     verdict := CASE
       WHEN state = 'running' THEN 'running'
       WHEN holder.request_sha256 <> fingerprint THEN 'reuse'
@@ -72,7 +73,7 @@ BEGIN
     SELECT true
     FROM %s
     WHERE principal_id = $1 AND key = $2 AND resource_id = $3
-    AND state = 'in_progress' AND response_status = 100
+    AND state = 'in_progress' AND response_status = @STATUS_UNMARKED@
     FOR UPDATE SKIP LOCKED$query$, keys)
   INTO is_locked
   USING principal, id, holder.attempt;

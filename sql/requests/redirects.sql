@@ -41,7 +41,8 @@ BEGIN
       FROM %s
       WHERE principal_id = $1 AND key = $2 AND request_sha256 <> $3
       AND (abs(response_status::integer) IN (307, 308)
-        OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308'))$query$,
+        OR response_status = @STATUS_MARKED@
+          AND response_body ->> 'first_status' IN ('307', '308'))$query$,
       keys)
     INTO redirect
     USING principal, reached, fingerprint, labels;
@@ -83,7 +84,8 @@ BEGIN
       SET expires_at = greatest(expires_at, $3)
       WHERE principal_id = $1 AND key = $2
       AND (abs(response_status::integer) IN (307, 308)
-        OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308'))$query$,
+        OR response_status = @STATUS_MARKED@
+          AND response_body ->> 'first_status' IN ('307', '308'))$query$,
       keys)
     USING principal, id, expiry;
     GET DIAGNOSTICS kept = ROW_COUNT;

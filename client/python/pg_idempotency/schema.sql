@@ -722,9 +722,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_time_in IS
 'Internal: when the client made a UUIDv7, by its own clock.';
 
 -- The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
--- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. A row with the status 102 belongs
--- to a request that has steps, but no response yet. own_commits.sql describes 100 and 101.
--- With an attempt, the new row has the status 100 at once.
+-- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. sql/statuses.h has the other
+-- statuses of a row without a response. With an attempt, the new row is unmarked at once.
 --
 -- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
 -- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
@@ -1199,7 +1198,8 @@ BEGIN
       WHERE state = 'in_progress' AND response_status = 101)
     SELECT principal_id, key, action, created_at, (response_body ->> 'first_status')::integer
     FROM marked
-    WHERE %s.idempotency_state_of_attempt(101, response_body, created_at, $1) = 'unknown'
+    WHERE %s.idempotency_state_of_attempt(
+      101, response_body, created_at, $1) = 'unknown'
     ORDER BY created_at$query$, keys, home)
   USING silent_since;
 END
@@ -1459,7 +1459,9 @@ BEGIN
   ELSIF found.is_completed THEN
     outcome := 'completed';
     meaning := 'The request has finished with this status, and retries do not run it again.';
-  ELSIF found.response_status = 101 AND found.first_status < 500 AND found.first_status <> 408 THEN
+  ELSIF found.response_status = 101
+    AND found.first_status < 500 AND found.first_status <> 408
+  THEN
     outcome := 'completed';
     meaning := 'The request has finished with this status, but its response could not be stored.';
   ELSIF found.first_status IS NULL AND found.created_at > silent_since THEN
@@ -1844,7 +1846,8 @@ BEGIN
     AND NOT EXISTS (
       SELECT FROM (
         SELECT DISTINCT principal_id, request_sha256, action FROM %1$s
-        WHERE ($2 IS NULL OR principal_id = $2) AND response_status BETWEEN 100 AND 102) AS request
+        WHERE ($2 IS NULL OR principal_id = $2)
+        AND response_status BETWEEN 100 AND 102) AS request
       WHERE request.principal_id = k.principal_id AND request.request_sha256 = k.request_sha256
       AND starts_with(k.action, regexp_replace(request.action, %2$L, '') || ' '))
     AND NOT EXISTS (
@@ -1919,7 +1922,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_remove_secrets IS
 -- the library what to do next.
 
 -- Reserves the key of the HTTP request that a step belongs to, so that a request with another
--- fingerprint cannot use that key. The row gets the status 102, which stands for a request with
+-- fingerprint cannot use that key. The row gets STATUS_IN_STEPS, which stands for a request with
 -- steps and no response yet. This function runs when a step ends, and not when it begins, because
 -- the row's lock would block other steps that run at the same time or inside of this step.
 -- Returns the response for the client if the step must not commit, or else NULL.
@@ -1956,7 +1959,8 @@ BEGIN
       NULL::uuid)).claim;
   END IF;
   IF claim.outcome = 'started' THEN
-    PERFORM @extschema@.idempotency_store(principal, id, 102, NULL::jsonb, NULL::uuid);
+    PERFORM @extschema@.idempotency_store(
+      principal, id, 102, NULL::jsonb, NULL::uuid);
     RETURN NULL;
   END IF;
 
@@ -3272,7 +3276,9 @@ BEGIN
     END IF;
   ELSIF stored.expires_at <= coalesce(at, clock_timestamp()) THEN
     RETURN;
-  ELSIF stored.state = 'in_progress' AND stored.response_status IN (100, 101) THEN
+  ELSIF stored.state = 'in_progress'
+    AND stored.response_status IN (100, 101)
+  THEN
     -- An attempt with own commits holds the key.
     SELECT p.status, p.headers, p.body INTO status, headers, body
     FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
@@ -4045,7 +4051,8 @@ BEGIN
   ignored := CASE earlier_timeout WHEN '0' THEN set_config('lock_timeout', '1min', true) END;
 
   UPDATE @extschema@.idempotency_keys AS k
-  SET response_status = 101, expires_at = (k.response_body ->> 'keep_until')::timestamptz
+  SET response_status = 101,
+    expires_at = (k.response_body ->> 'keep_until')::timestamptz
   WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
   AND k.state = 'in_progress' AND k.response_status = 100;
   IF NOT FOUND THEN
@@ -4118,7 +4125,8 @@ BEGIN
   UPDATE @extschema@.idempotency_keys
   SET response_status = 100
   WHERE principal_id = principal AND key = id AND resource_id = attempt
-  AND state = 'in_progress' AND response_status = 101 AND NOT response_body ? 'first_status';
+  AND state = 'in_progress' AND response_status = 101
+  AND NOT response_body ? 'first_status';
 END
 $$;
 
@@ -4985,7 +4993,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
 -- uses the columns that are empty until there is a response:
 --
 --   resource_id      the random id of the attempt that holds the key
---   response_status  100 at first, and 101 once the handler has committed a write: the mark
+--   response_status  STATUS_UNMARKED at first, and STATUS_MARKED once a write has committed
 --   response_body    expires_at        when a stored response will expire, by its ttl
 --                    keep_until        how long the row stays if it gets no response
 --                    takeover_seconds  takeover_after of the session that claimed it, if recorded
@@ -5015,7 +5023,8 @@ BEGIN
     SELECT resource_id AS attempt, response_status, response_body, request_sha256, created_at
     FROM %s
     WHERE principal_id = $1 AND key = $2
-    AND state = 'in_progress' AND response_status IN (100, 101)$query$, keys)
+    AND state = 'in_progress'
+    AND response_status IN (100, 101)$query$, keys)
   INTO holder
   USING principal, id;
   IF holder.attempt IS NULL THEN
@@ -5154,7 +5163,7 @@ BEGIN
     secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
   body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
 
-  -- Store the key as an unknown outcome, which is a marked row (status 101). The row gets a new
+  -- Store the key as an unknown outcome, which is a marked row. The row gets a new
   -- attempt id, or a repeated idempotency_close would think that this attempt still had its mark.
   --
   -- We also overwrite an unmarked row, even if a retry has claimed it meanwhile. That retry then
@@ -5602,7 +5611,8 @@ BEGIN
       FROM %s
       WHERE principal_id = $1 AND key = $2 AND request_sha256 <> $3
       AND (abs(response_status::integer) IN (307, 308)
-        OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308'))$query$,
+        OR response_status = 101
+          AND response_body ->> 'first_status' IN ('307', '308'))$query$,
       keys)
     INTO redirect
     USING principal, reached, fingerprint, labels;
@@ -5644,7 +5654,8 @@ BEGIN
       SET expires_at = greatest(expires_at, $3)
       WHERE principal_id = $1 AND key = $2
       AND (abs(response_status::integer) IN (307, 308)
-        OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308'))$query$,
+        OR response_status = 101
+          AND response_body ->> 'first_status' IN ('307', '308'))$query$,
       keys)
     USING principal, id, expiry;
     GET DIAGNOSTICS kept = ROW_COUNT;
@@ -5868,7 +5879,8 @@ BEGIN
     UPDATE %s
     SET response_status = $3, response_body = $4, expires_at = $5
     WHERE principal_id = $1 AND key = $2$query$, keys)
-  USING principal, id, CASE change WHEN 'keep_unmarked' THEN 100 ELSE 101 END,
+  USING principal, id,
+    CASE change WHEN 'keep_unmarked' THEN 100 ELSE 101 END,
     times || jsonb_build_object('first_status', status), expiry;
 END
 $$;
@@ -6178,7 +6190,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
 --
 --   a row in progress   stays until its attempt has ended, or until its own takeover_after plus one
 --                       day has passed since the claim. Such a row holds no response.
---   the rows of steps   stay while their request is unfinished (status 102), until takeover_after
+--   the rows of steps   stay while their request is unfinished, until takeover_after
 --                       has passed since its latest step began. A request between two steps looks
 --                       the same as one that was given up, so we can only go by the time.
 --   a 307 or 308        stays with the request that has followed it, because a retry finds that
@@ -6192,7 +6204,8 @@ DECLARE
   is_held text := $sql$(state = 'in_progress' AND response_body -> 'first_status' IS NULL)$sql$;
   is_unfinished text := format('(%s OR response_status = 102)', is_held);
   is_redirect text := $sql$(abs(response_status::integer) IN (307, 308)
-    OR response_status = 101 AND response_body ->> 'first_status' IN ('307', '308')) IS TRUE$sql$;
+    OR response_status = 101
+      AND response_body ->> 'first_status' IN ('307', '308')) IS TRUE$sql$;
   -- Steps have not recorded this setting, and neither have all attempts of the formats 4 and 5.
   own_takeover_after text := $sql$CASE state WHEN 'in_progress'
     THEN (response_body ->> 'takeover_seconds')::integer * interval '1s' END$sql$;
