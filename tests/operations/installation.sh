@@ -54,10 +54,10 @@ history_is() { # VERSIONS: those that were taken back are negative
 start_server
 migrations/migrate script >"$work/schema.sql"
 
-# As goose installs, and as migrate did until 1.2.
+# As goose installs.
 next_database "$goose_table" "$record VALUES (0, true)"
 for number in 1 2 3; do
-  sql "$database" "$(sed '/+goose Down/,$d' migrations/0000"$number"_*.sql); $record VALUES ($number, true)"
+  sql "$database" "$(sed '/+goose Down/,$d' migrations/0000"$number"_*.sql)" "$record VALUES ($number, true)"
 done
 by_goose=$database
 given up
@@ -66,9 +66,8 @@ given up migrations/partitioned
 given down migrations/partitioned
 given down
 given up
-test_that an_installation_by_goose_stays_in_its_history history_is '0 1 2 3 4 -4 -3 3'
 uninstall
-test_that goose_can_begin_again_after_migrate_down history_is '0 1 2 3 4 -4 -3 3 -3 -2 -1'
+test_that migrate_leaves_the_history_of_goose_alone history_is '0 1 2 3'
 sql "$database" "$(sed -s '/+goose Down/,$d' migrations/*.sql)"
 test_that install_adds_only_the_constraint_to_the_migrations \
   is 'added the constraint made_by_pg_idempotency to public.principals' "$database" \
@@ -290,11 +289,11 @@ test_that the_template_updates prints 'nothing to do' migrations/migrate up "dbn
 test_that the_keys_outlive_that_update replays idempotency
 
 sql "$database" "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RETURNS text
-  LANGUAGE sql AS \$\$SELECT '1.100'\$\$" 'COMMENT ON FUNCTION idempotency.idempotency_version IS NULL' \
+  LANGUAGE sql AS \$\$SELECT '99.100'\$\$" 'COMMENT ON FUNCTION idempotency.idempotency_version IS NULL' \
   "ALTER DOMAIN idempotency.idempotency_installed_version
-    RENAME CONSTRAINT \"$(sql "$database" 'SELECT idempotency.idempotency_version()')\" TO \"1.100\""
+    RENAME CONSTRAINT \"$(sql "$database" 'SELECT idempotency.idempotency_version()')\" TO \"99.100\""
 by_driver >/dev/null
-test_that an_older_template_keeps_newer_functions is 1.100 "$database" 'SELECT idempotency.idempotency_version()'
+test_that an_older_template_keeps_newer_functions is 99.100 "$database" 'SELECT idempotency.idempotency_version()'
 by_driver postgres >/dev/null
 test_that the_template_keeps_the_installation_that_it_finds is 0 "$database" "$has_extension"
 

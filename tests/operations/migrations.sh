@@ -23,24 +23,10 @@ sql "$database" 'DROP EXTENSION pg_idempotency'
 test_that up_applies_again_what_was_taken_back [ "$($migrate up "dbname=$database")" = 'applied 00003_functions.sql' ]
 
 next_database
-copy
-printf -- '-- +goose Up\nCREATE TABLE half_done ();\nSELECT 1 / 0;\n-- +goose Down\nDROP TABLE half_done;\n' >"$folder/00004_broken.sql"
-$migrate lock "$folder" >/dev/null
-test_that a_failing_migration_stops ends_with 1 '00004_broken.sql failed' $migrate up "dbname=$database" "$folder"
-test_that it_leaves_nothing_and_those_before_it_stay is '|idempotency_keys|3' "$database" \
-  "SELECT to_regclass('half_done'), to_regclass('idempotency_keys'), max(version_id) FROM goose_db_version"
-printf -- '-- +goose Up\nCREATE TABLE own ();\n-- +goose Down\nDROP TABLE own;\n' >"$folder/00004_broken.sql"
-sed -i '$d' "$folder/migrations.sha256" && $migrate lock "$folder" >/dev/null
-test_that up_applies_a_migration_of_the_application [ "$($migrate up "dbname=$database" "$folder")" = 'applied 00004_broken.sql' ]
-test_that up_records_such_a_folder_where_goose_does is 0,1,2,3,4 "$database" \
-  "SELECT string_agg(version_id::text, ',' ORDER BY id) FROM goose_db_version WHERE is_applied"
-test_that up_records_versions_as_goose_does \
-  is 'id integer not null, version_id bigint not null, is_applied boolean not null, tstamp timestamp without time zone not null' "$database" "
-  SELECT string_agg(concat_ws(' ', attname, format_type(atttypid, atttypmod), CASE WHEN attnotnull THEN 'not null' END), ', ' ORDER BY attnum)
-  FROM pg_attribute WHERE attrelid = 'goose_db_version'::regclass AND attnum > 0"
-# goose may record a version that it took back as a row of its own. The last row counts.
-$migrate down "dbname=$database" "$folder" >/dev/null
-test_that the_last_row_of_a_version_counts ends_with 0 '^pending 00004' $migrate status "dbname=$database" "$folder"
+$migrate up "dbname=$database" >/dev/null
+sql "$database" 'CREATE TABLE idempotency_keys_default ()'
+test_that a_failing_migration_stops ends_with 1 '00004_partitioned_keys.sql failed' $migrate up "dbname=$database" migrations/partitioned
+test_that it_leaves_nothing is r "$database" "SELECT relkind FROM pg_class WHERE relname = 'idempotency_keys'"
 
 next_database
 $migrate up "dbname=$database" >/dev/null
@@ -59,48 +45,52 @@ test_that two_runners_at_once_take_turns second_runner
 test_that both_succeed wait $!
 test_that they_apply_each_migration_once [ "$(cat "$work/first" "$work/second" | grep -c '^applied')" = 3 ]
 
+# Only our own migrations run, wherever they are.
 next_database
-copy
-echo '-- changed' >>"$folder/00001_principals.sql"
-for verb in "up dbname=$database" lock lint; do
-  # shellcheck disable=SC2086
-  test_that "${verb%% *}_refuses_a_changed_file" ends_with 1 'was changed after it was locked' $migrate $verb "$folder"
-done
-copy
-sed 's/principals/others/' "$folder/00001_principals.sql" >"$folder/00004_others.sql"
-test_that up_refuses_an_unlocked_file ends_with 1 'not in migrations.sha256' $migrate up "dbname=$database" "$folder"
-test_that it_applies_nothing_then is '' "$database" "SELECT to_regclass('principals')"
-test_that lint_refuses_an_unlocked_file ends_with 1 'not in migrations.sha256' $migrate lint "$folder"
-before=$(cat "$folder/migrations.sha256")
-$migrate lock "$folder" >/dev/null
-test_that lock_adds_a_line [ "$(sed '$d' "$folder/migrations.sha256")" = "$before" ]
-test_that lint_accepts_a_locked_file $migrate lint "$folder"
-
-# A checkout on Windows converts the locked files and the lock, and some editors add a byte order mark.
-next_database
-copy
-printf '%s\n' '-- +goose Up' "CREATE TABLE notes AS SELECT 'a" "b' AS note;" '-- +goose Down' 'DROP TABLE notes;' >"$folder/00004_notes.sql"
-$migrate lock "$folder" >/dev/null
-sed -i 's/$/\r/' "$folder"/*
-sed -i '1s/^/\xef\xbb\xbf/' "$folder"/*.sql
-test_that lint_reads_crlf_and_a_byte_order_mark $migrate lint "$folder"
-test_that up_reads_them_too ends_with 0 '^applied 00004_notes.sql' $migrate up "dbname=$database" "$folder"
-test_that a_string_gets_no_carriage_return is t "$database" "SELECT note = E'a\\nb' FROM notes"
-test_that down_reads_them_too ends_with 0 00004_notes.sql $migrate down "dbname=$database" "$folder"
-
-lint_refuses() { # TEXT: in what is in the folder, once it is locked
-  : >"$folder/migrations.sha256"
-  $migrate lock "$folder" >/dev/null
-  test_that "lint_refuses: $1" ends_with 1 "$1" $migrate lint "$folder"
+refuses_the_folder() { # NAME FILE
+  local verb
+  for verb in up down status; do
+    test_that "${verb}_refuses_$1" ends_with 1 "$2 is not a migration of pg_idempotency" $migrate $verb "dbname=$database" "$folder"
+  done
+  test_that "the_refusal_of_$1_names_goose" grep 'goose -dir' "$work/said"
 }
-copy && mv "$folder/00002_idempotency_keys.sql" "$folder/00004_idempotency_keys.sql" && lint_refuses 'the number 2 is missing'
-copy && cp "$folder/00001_principals.sql" "$folder/00001_again.sql" && lint_refuses 'is used twice'
-copy && mv "$folder/00003_functions.sql" "$folder/3_Functions.sql" && lint_refuses 'five digits'
-copy && sed -i '/goose Down/d' "$folder/00001_principals.sql" && lint_refuses "exactly one line '-- +goose Down'"
-copy && sed -i '/^DROP/d' "$folder/00001_principals.sql" && lint_refuses 'Down has no statement'
-copy && sed -i '1i -- +goose NO TRANSACTION' "$folder/00001_principals.sql" && lint_refuses 'runs in a transaction'
-copy && rm "$folder/00003_functions.sql" && test_that lint_refuses_a_lost_file ends_with 1 'but not in the folder' $migrate lint "$folder"
-copy && mkdir "$folder/opt_in" && cp "$folder/00001_principals.sql" "$folder/opt_in/00002_again.sql" && lint_refuses 'is used twice'
+copy && echo 'CREATE TABLE extra ();' >>"$folder/00001_principals.sql"
+refuses_the_folder a_changed_file 00001_principals.sql
+copy && cp migrations/partitioned/*.sql "$folder" && sed 's/principals/seats/' migrations/00001_*.sql >"$folder/00004_seats.sql"
+refuses_the_folder a_file_of_the_application 00004_seats.sql
+cp -r sql "$work" && cp migrations/{migrate,*.sh} "$folder"
+test_that a_copy_of_migrate_refuses_it_too ends_with 1 '00004_seats.sql is not' "$folder/migrate" up "dbname=$database"
+test_that nothing_has_run_then is '' "$database" "SELECT to_regclass('principals')"
+
+# A checkout on Windows converts the files, and some editors add a byte order mark.
+copy && cp migrations/partitioned/*.sql "$folder"
+sed -i 's/$/\r/; 1s/^/\xef\xbb\xbf/' "$folder"/*.sql
+test_that up_reads_crlf_and_a_byte_order_mark ends_with 0 '^applied 00004_partitioned' $migrate up "dbname=$database" "$folder"
+test_that down_reads_them_too ends_with 0 '^took back 00004_partitioned' $migrate down "dbname=$database" "$folder"
+
+rules=tests/static/migrations.sh
+copy && echo '-- changed' >>"$folder/00001_principals.sql" && $rules lock "$folder"
+test_that lint_refuses_a_changed_file_also_after_lock ends_with 1 '^> .*00001_principals.sql' $rules lint "$folder"
+copy && rm "$folder/00003_functions.sql"
+test_that lint_refuses_a_lost_file ends_with 1 '^< .*00003_functions.sql' $rules lint "$folder"
+copy && sed 's/principals/others/' "$folder/00001_principals.sql" >"$folder/00004_others.sql"
+test_that lint_refuses_an_unlocked_file ends_with 1 'make migrations-lock' $rules lint "$folder"
+$rules lock "$folder" >/dev/null
+test_that lock_adds_a_line diff <(sed '$d' "$folder/migrations.sha256") migrations/migrations.sha256
+test_that lint_accepts_a_locked_file $rules lint "$folder"
+
+lint_refuses() { # NAME TEXT: in what is in the folder, once it is locked
+  rm "$folder/migrations.sha256"
+  $rules lock "$folder" >/dev/null
+  test_that "lint_refuses_$1" ends_with 1 "$2" $rules lint "$folder"
+}
+copy && mv "$folder"/0000{2,4}_idempotency_keys.sql && lint_refuses a_gap 'the number 2'
+copy && cp "$folder"/00001_{principals,again}.sql && lint_refuses a_number_twice 'the number 2'
+copy && mv "$folder"/00003_{f,F}unctions.sql && lint_refuses a_capital 'lower case'
+copy && sed -i '/goose Down/d' "$folder/00001_principals.sql" && lint_refuses a_missing_section 'goose Down'
+copy && sed -i '1i -- +goose NO TRANSACTION' "$folder/00001_principals.sql" && lint_refuses no_transaction 'in a transaction'
+copy && mkdir "$folder/opt_in" && cp "$folder/00001_principals.sql" "$folder/opt_in/00002_again.sql"
+lint_refuses a_number_twice_in_two_folders 'the number 3'
 
 next_database
 test_that up_leaves_what_must_be_opted_in_to [ "$($migrate up "dbname=$database" | wc -l)" = 3 ]
@@ -110,10 +100,6 @@ next_database
 $migrate portable "dbname=$database" >/dev/null
 test_that they_cannot_be_partitioned_later ends_with 1 'only the extension maintains partitions' $migrate up "dbname=$database" migrations/partitioned
 test_that lint_accepts_ours make migrations-lint
-for script in $(cd sql/released && echo *.sql); do
-  rm -rf "$work/tree" && mkdir "$work/tree" && cp -r Makefile migrations sql "$work/tree" && echo '-- changed' >>"$work/tree/sql/released/$script"
-  test_that "lint_refuses_a_changed_script: $script" ends_with 2 "$script: FAILED" make -C "$work/tree" migrations-lint
-done
 
 next_database
 sql "$database" 'CREATE ROLE "Shop" LOGIN' "ALTER DATABASE $database OWNER TO \"Shop\""
@@ -193,7 +179,7 @@ test_that replaces_the_functions_while_keys_are_in_use replace_functions
 test_nothing every_client_is_still_there "$(grep -i -e error -e aborted "$work/pgbench")"
 kill -INT "$clients"
 test_that a_stored_response_survives_that is 'replay 204' "$database" "SELECT start(n) FROM (SELECT substr(key::text, 25)::integer AS n FROM idempotency_keys LIMIT 1) AS k"
-for arguments in '' down up portable 'up a --schema' 'up a --shema b' 'script a'; do
+for arguments in '' down up portable 'up a --schema' 'up a --shema b' 'script a' lock lint; do
   # shellcheck disable=SC2086
   test_that "usage: migrate $arguments" ends_with 2 usage $migrate $arguments
 done
