@@ -42,7 +42,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-          # The programs of released versions come from their commits.
+          # The tests of updates take the earlier releases from their commits.
           fetch-depth: 0
       - run: .ci/run ${{ matrix.job }}
 

@@ -10,9 +10,15 @@ import pytest
 
 PAGE = (manual.ROOT / "docs/architecture.md").read_text()
 FILES = subprocess.check_output([manual.ROOT / "tests/support/files.sh"], text=True).splitlines()
-NOT_COUNTED = r"schema\.sql$|released/|\.md$|LICENSE$|lock\.json$"
+NOT_COUNTED = r"schema\.sql$|\.md$|LICENSE$|lock\.json$"
 TEST_OF_A_PACKAGE = r"^client/.*(/tests?/|_test\.go$)"
-SUBJECT = r"extension/(http/)?\w+\.cpp|sql/(portable/)?\w+\.sql|client/tools/doctor/\w+_checks\.cpp"
+SUBJECT = "|".join(
+    [
+        r"extension/((http|json|keys)/)?\w+\.cpp",
+        r"sql/((extension|portable|requests|operations)/)?\w+\.sql",
+        r"client/tools/doctor/\w+_checks\.cpp",
+    ]
+)
 
 
 def paths_in(text: str) -> list[str]:
@@ -45,7 +51,6 @@ def missing_paths(page: str) -> list[str]:
 
 def unnamed_subjects(page: str) -> list[str]:
     named = {os.path.normpath(path) for path in named_paths(page)}
-    named.add("sql/update.sql")  # each release removes this file, so the page cannot name it
     return [file for file in FILES if re.fullmatch(SUBJECT, file) and file not in named]
 
 
@@ -64,7 +69,7 @@ def test_each_path_exists() -> None:
     assert missing_paths(PAGE) == []
 
 
-@pytest.mark.parametrize("path", ["extension/keys/begin.cpp", "portable/open.sql", "hooks.rb"])
+@pytest.mark.parametrize("path", ["extension/keys/begin.cpp", "requests/labels.sql", "hooks.rb"])
 def test_a_wrong_path_is_found(path: str) -> None:
     (missing,) = missing_paths(PAGE.replace(f"`{path}`", f"`{path}x`", 1))
     assert missing.endswith(f"{path}x")
@@ -74,7 +79,7 @@ def test_each_subject_is_named() -> None:
     assert unnamed_subjects(PAGE) == []
 
 
-@pytest.mark.parametrize("path", ["cleanup.cpp", "portable/maintenance.sql", "cleanup_checks.cpp"])
+@pytest.mark.parametrize("path", ["keys/cleanup.cpp", "maintenance.sql", "cleanup_checks.cpp"])
 def test_a_subject_that_the_page_lacks_is_found(path: str) -> None:
     (unnamed,) = unnamed_subjects(PAGE.replace(f"`{path}`", ""))
     assert unnamed.endswith(path)

@@ -140,7 +140,7 @@ test('write does not take a login page for a success', async () => {
   await assert.rejects(client.write(url, {}), /Nobody knows/);
 });
 
-test('write follows a redirect to the new resource, as in 1.3', async () => {
+test('write follows a redirect to the new resource', async () => {
   const order = respond(200, { 'Content-Type': 'application/json' }, '{"id":1}');
   const { url } = await serve(respond(303, { Location: '/orders/1' }), order);
   assert.deepEqual(await (await client.write(url, {})).json(), { id: 1 });

@@ -3,8 +3,6 @@
 # The suites for messages.md, packages.md, production.md, the READMEs of the packages, the recipes and the languages run the programs of those pages.
 #
 #   examples.sh PAGE...   runs only these pages
-#   examples.sh FOLDER    runs the manual of a release
-[ ! -d "${1:-}" ] || exec "$(dirname "$0")/released_examples.sh" "$1"
 . "$(dirname "$0")/../support/lib.sh"
 . tests/docs/reader.sh
 

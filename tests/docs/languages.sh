@@ -1,10 +1,6 @@
 #!/usr/bin/env bash
 # Runs the functions in client/examples/languages: each language sends the same requests. Prints a line per response.
-# languages.sh FOLDER runs those of another release, whose pages are in FOLDER.
 . "$(dirname "$0")/../support/lib.sh"
-folder=${1:-.}
-programs=$folder/tests/docs/languages
-[ -e "$programs" ] || programs=$folder/tests/languages # their place before 1.3
 
 tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql python3-flask \
   python3-psycopg python3-psycopg-pool python3-psycopg2 python3-sqlalchemy ruby-pg
@@ -22,20 +18,9 @@ migrations/migrate up "$database" >/dev/null
 sql "$database" "INSERT INTO principals VALUES ('$principal')" 'CREATE TABLE orders (sku text)' 'CREATE TABLE log (status integer)' \
   "CREATE FUNCTION conflict() RETURNS void LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END'"
 
-# A release has its functions in a page, where they lack their imports.
-block() { tests/support/manual.py block "$folder/docs/languages.md" "$1" 1; } # LANGUAGE
 sources=$work/src
-cp -r "$programs" "$sources"
-if [ "$folder" = . ]; then
-  cp client/examples/languages/*.* "$sources"
-else
-  block php >>"$sources/main.php"
-  block go >>"$sources/main.go"
-  block rust >>"$sources/main.rs"
-  { echo "require 'json'; require 'pg'" && block ruby && cat "$programs/main.rb"; } >"$sources/main.rb"
-  { echo 'import java.sql.*; import java.util.UUID; import javax.sql.DataSource; import org.postgresql.util.PSQLException; class KeyedRequest {' &&
-    block java && echo '}'; } >"$sources/KeyedRequest.java"
-fi
+cp -r tests/docs/languages "$sources"
+cp client/examples/languages/*.* "$sources"
 
 responds() { # PATTERN COMMAND...: with a status, headers, a body and the number of attempts
   timeout 60 "${@:2}" >"$work/response" 2>&1 || true
@@ -49,7 +34,7 @@ respond() { # EXPECTED COMMAND...: the status of each response, and how often it
 }
 # A request has four arguments: the key, a statement that its first attempt also runs, the status that its handler returns, and its path. The program
 # prints the response and the number of attempts. Then it writes to the log, without a transaction.
-# Since 1.3, the programs can do more. Their user is REQUEST_USER, and their handler returns headers, and an image with the status 200.
+# Its user is REQUEST_USER, and its handler returns headers, and an image with the status 200.
 # If the statement fails and contains the word wrapped or caught, the handler does that with the error.
 language() { # NAME COMMAND...
   local name=$1 key
@@ -62,7 +47,6 @@ language() { # NAME COMMAND...
   test_that "$name: a bug runs once" responds 'division by zero' "$@" "${key}4" 'SELECT 1 / 0' 201 /orders
   test_that "$name: the first request still runs" responds '^409 .*Retry-After.*request_in_progress.* 0$' "$@" "$running" 'SELECT' 201 /orders
   test_that "$name: two effects" is 2 "$database" "WITH made AS (DELETE FROM orders RETURNING 1) SELECT count(*) FROM made"
-  [[ $programs != */1.0/* ]] || return 0 # version 1.0 did less
 
   sql "$database" 'TRUNCATE log'
   test_that "$name: requests share a connection" respond '201:1 201:0 409:1 409:0 400:0 422:0 500:1 503:1 201:2 409:0 201:0 500:1' "$@" \
@@ -80,7 +64,7 @@ language() { # NAME COMMAND...
     "\"$name 7\"" 'SELECT' 201 /orders "\"$name 7\"" 'SELECT' 201 /orders "$name-7" 'SELECT' 201 /orders "$name-7" 'SELECT' 201 /orders \
     "${key}9" 'SELECT' 201 /orders "${key}9" 'SELECT' 201 /orders
   sql "$database" "SELECT idempotency_configure('key_format', 'uuidv7')" 'TRUNCATE orders' >/dev/null
-  [[ $programs == */1.2/* ]] || follows_the_protocol "$name" "$key" "$@"
+  follows_the_protocol "$name" "$key" "$@"
 }
 follows_the_protocol() { # NAME START-OF-ITS-KEYS COMMAND...
   local name=$1 key=$2 deadlock='DO $$ BEGIN RAISE deadlock_detected; END $$'
@@ -133,8 +117,6 @@ cp tests/docs/languages/Cargo.toml "$work/rust"
 cp "$sources"/*.rs "$work/rust/src"
 (cd "$work/rust" && cargo build --quiet)
 language Rust "${CARGO_TARGET_DIR:-$work/rust/target}/debug/main" "$database"
-
-[ "$folder" = . ] || exit 0 # no release has what follows
 
 mkdir "$sources/node_modules"
 ln -s "$(tests/support/node_modules.sh "$build")/postgres" "$sources/node_modules"

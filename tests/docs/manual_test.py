@@ -49,10 +49,3 @@ def test_missing_or_repeated_label_is_an_error(page: Path, count: int) -> None:
     page.write_text("`a`<!-- example: one -->\n" * count)
     with pytest.raises(LookupError, match=f"{count} examples"):
         manual.example("one")
-
-
-@pytest.mark.parametrize("number", [0, 2])
-def test_missing_block_is_an_error(page: Path, number: int) -> None:
-    page.write_text("```sh\na\n```\n\n```sql\nb\n```\n")
-    with pytest.raises(LookupError, match="no sql block"):
-        manual.block(page, "sql", number)

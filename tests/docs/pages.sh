@@ -4,7 +4,7 @@
 
 broken_links() {
   local file target
-  tests/support/files.sh | grep '\.md$' | grep -v '^tests/released/[0-9]' | xargs tests/support/manual.py links |
+  tests/support/files.sh | grep '\.md$' | xargs tests/support/manual.py links |
     while IFS=: read -r file target; do
       target=${target%%#*}
       case $target in '' | http*) continue ;; esac

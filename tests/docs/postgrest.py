@@ -1,8 +1,6 @@
 #!/usr/bin/python3
 """Runs client/examples/recipes/postgrest.sql behind a stand-in, with the roles of PostgREST
 and the default privileges of Supabase. Prints a line per test.
-
-With the argument "released", it tests the switch from the recipe in tests/released/1.2 instead.
 """
 
 import concurrent.futures
@@ -324,31 +322,6 @@ def install(owner: str, command: str) -> None:
         sql(block)
 
 
-def switch_from_the_recipe_of_1_3(owner: str, command: str) -> None:
-    """That recipe is the same in 1.2. It keeps working, and the new one replays its keys."""
-    new_database(owner, command)
-    user, call = User(), """create_order('{"sku": "A", "quantity": 1}'::json)"""
-    sql("GRANT idempotency_app TO authenticated", user="postgres")
-    sql(f"INSERT INTO principals VALUES ('{user.claims['sub']}')")
-    for number in 4, 5:
-        sql(manual.block("tests/released/1.2/docs/recipes.md", "sql", number))
-    first = user.call(call)
-    assert first.status == 200 and user.call(call).is_replay, first
-
-    follow_the_hint(RECIPE)
-    sql(RECIPE)
-    sql(
-        """
-        CREATE OR REPLACE FUNCTION create_order(json) RETURNS json LANGUAGE sql
-          AS 'SELECT coalesce(keyed.claim($1), keyed.store(new_order($1)))';
-        DROP FUNCTION keyed_rpc"""
-    )
-    retry = user.call(call)
-    assert (retry.is_replay, retry.text, user.orders()) == (True, first.text, 1), retry
-    user.key = new_key()
-    assert (user.call(call).text, user.orders()) == (user.call(call).text, 2)
-
-
 def the_recipe_needs_an_installation() -> None:
     new_database("owner", "true")
     with contextlib.suppress(psycopg.errors.NoDataFound):
@@ -379,22 +352,13 @@ def run_tests() -> list[bool]:
     return results
 
 
-def run_switches() -> list[bool]:
-    return [
-        passes(kind, switch_from_the_recipe_of_1_3, owner, in_public(command))
-        for kind, (owner, command) in INSTALLATIONS.items()
-    ]
-
-
 def main() -> None:
-    if sys.argv[1:] not in ([], ["released"]):
-        sys.exit("usage: postgrest.py [released]")
     os.chdir(ROOT)
     with stock_server() as server, tempfile.TemporaryDirectory() as folder:
         shop = Shop(server, pathlib.Path(folder))
         shop.psql(SUPERUSER, ROLES, "postgres")
         os.environ.update(shop.environment("postgres"), PGPASSWORD="secret", PGDATABASE="postgres")
-        sys.exit(not all(run_switches() if sys.argv[1:] else run_tests()))
+        sys.exit(not all(run_tests()))
 
 
 main()

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 """Runs the programs in client/examples/recipes against a real server, Redis and an MCP client, and kills them at the worst moments. Prints a line per recipe.
-Called by tests/run.sh. recipes.py FOLDER runs those of another release, whose pages are in FOLDER."""
+Called by tests/run.sh."""
 import concurrent.futures
 import datetime
 import http.server
@@ -25,31 +25,13 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests/support"))
 import manual
 from harness import Wait
-from stock_server import SUPERUSER, Shop, stock_server
+from stock_server import Shop, stock_server
 
-IS_CURRENT = not sys.argv[1:]
-IS_1_0 = sys.argv[-1].endswith("/1.0")  # its programs keep what they could do then
 MESSAGE_IDS = json.loads((ROOT / "tests/vectors/keys.json").read_text())["message_ids"]
-# The pages of 1.0 and 1.2 do not show their tables.
-SCHEMA = """
-    CREATE TABLE orders (id serial PRIMARY KEY, sku text, quantity integer, payments integer NOT NULL DEFAULT 0);
-    CREATE TABLE payments (charge integer, amount integer, id uuid UNIQUE);
-    CREATE TABLE outbox (id serial PRIMARY KEY, topic text, message jsonb);"""
-
-
-def released_recipes(folder):
-    """The blocks below each heading. Those above the first recipe have the title "Recipes"."""
-    recipes = {}
-    for part in manual.parts(f"{folder}/docs/recipes.md"):
-        if part.kind == "heading":
-            blocks = recipes[part.text.lstrip("# ")] = []
-        elif part.kind != "sentence":
-            blocks.append((part.kind, part.text))
-    return recipes
 
 
 def current_recipes():
-    """The files and the labelled SQL of each recipe, under its title in the released pages. postgrest.py runs the recipe for PostgREST."""
+    """The files and the labelled SQL of each recipe, under its title. postgrest.py runs the recipe for PostgREST."""
     def file(name):
         return "python" if name.endswith(".py") else "js", (ROOT / "client/examples/recipes" / name).read_text()
 
@@ -69,7 +51,7 @@ def current_recipes():
     }
 
 
-BLOCKS = released_recipes(sys.argv[1]) if sys.argv[1:] else current_recipes()
+BLOCKS = current_recipes()
 (_, SETUP), = BLOCKS.pop("Recipes")
 
 
@@ -163,22 +145,22 @@ def charge_a_card_once(folder, db):
             program.process.wait()
             program.start()
         first = until(lambda: program.post("/payments", {"amount": 5}, **headers))
-        second = program.post("/payments", {"amount": 5}, **(headers if IS_1_0 else {**headers, "Authorization": next(tokens)}))  # the client has refreshed it
+        second = program.post("/payments", {"amount": 5}, **{**headers, "Authorization": next(tokens)})  # the client has refreshed it
         assert first[0] == second[0] == 201 and first[2] == second[2] and second[1]["Idempotent-Replay"] == "true", (moment, first, second)
-        if not IS_1_0:  # a late retry, when everybody has forgotten the key
-            pass_days(db, 2)
-            charges, Provider.charges = Provider.charges, {}
-            third = program.post("/payments", {"amount": 5}, **headers)
-            assert third[0] == 201 and not Provider.charges, (moment, third, Provider.charges)
-            Provider.charges = charges
+        # a late retry, when everybody has forgotten the key
+        pass_days(db, 2)
+        charges, Provider.charges = Provider.charges, {}
+        third = program.post("/payments", {"amount": 5}, **headers)
+        assert third[0] == 201 and not Provider.charges, (moment, third, Provider.charges)
+        Provider.charges = charges
         payments = db.execute("WITH gone AS (DELETE FROM payments RETURNING 1) SELECT count(*) FROM gone").fetchone()[0]
         assert (payments, len(Provider.charges)) == (1, 1), (moment, payments, Provider.charges)
-    if not IS_1_0:  # only a decision is stored, and a declined charge has an id too
-        headers = {"Idempotency-Key": key()}
-        for Provider.status, status in (409, 500), (429, 500), (503, 500), (402, 422), (200, 422):
-            response = program.post("/payments", {"amount": 5}, **headers)
-            assert response[0] == status, (Provider.status, response)
-        assert db.execute("SELECT charge FROM payments").fetchall() == [(None,)]
+    # only a decision is stored, and a declined charge has an id too
+    headers = {"Idempotency-Key": key()}
+    for Provider.status, status in (409, 500), (429, 500), (503, 500), (402, 422), (200, 422):
+        response = program.post("/payments", {"amount": 5}, **headers)
+        assert response[0] == status, (Provider.status, response)
+    assert db.execute("SELECT charge FROM payments").fetchall() == [(None,)]
     program.kill()
 
 
@@ -191,17 +173,16 @@ def receive_webhooks(folder, db):
         statuses = [response[0] for response in pool.map(lambda _: program.post("/webhooks/stripe", event), range(46))]
     assert statuses == [204] * 46, statuses
     assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (1,)
-    if not IS_1_0:
-        # It comes again after weeks, and tells how often it was sent. Other events with its id are errors.
-        pass_days(db, 29)
-        assert program.post("/webhooks/stripe", {**event, "attempt": 47, "data": {"order": order, "balance": 0}})[0] == 204
-        assert program.post("/webhooks/stripe", {**event, "type": "order.refunded"})[0] == 500
-        assert program.post("/webhooks/stripe", {**event, "data": {"order": order + 1}})[0] == 500
-        # It comes before its order.
-        early = {"id": "evt_0", "data": {"order": 0}}
-        assert program.post("/webhooks/stripe", early)[0] == 500
-        db.execute("INSERT INTO orders (id) VALUES (0)")
-        assert program.post("/webhooks/stripe", early)[0] == 204
+    # It comes again after weeks, and tells how often it was sent. Other events with its id are errors.
+    pass_days(db, 29)
+    assert program.post("/webhooks/stripe", {**event, "attempt": 47, "data": {"order": order, "balance": 0}})[0] == 204
+    assert program.post("/webhooks/stripe", {**event, "type": "order.refunded"})[0] == 500
+    assert program.post("/webhooks/stripe", {**event, "data": {"order": order + 1}})[0] == 500
+    # It comes before its order.
+    early = {"id": "evt_0", "data": {"order": 0}}
+    assert program.post("/webhooks/stripe", early)[0] == 500
+    db.execute("INSERT INTO orders (id) VALUES (0)")
+    assert program.post("/webhooks/stripe", early)[0] == 204
     assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (1,)
     # If the handler fails, the next delivery runs it.
     db.execute("ALTER TABLE orders ADD CONSTRAINT full_up CHECK (payments < 2)")
@@ -211,17 +192,16 @@ def receive_webhooks(folder, db):
     assert program.post("/webhooks/stripe", event)[0] == 204
     assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (2,)
     program.kill()
-    if IS_CURRENT:
-        # A second receiver gets the same event for another action.
-        program = start_copy(folder, "Receive webhooks", {"order.paid": "bonus.paid", "payments + 1": "payments + 10"})
-        assert until(lambda: program.post("/webhooks/stripe", event))[0] == 204
-        program.kill()
-        assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (12,)
-        program = start(folder, "Receive webhooks")
-        for vector in MESSAGE_IDS:
-            status = until(lambda: program.post("/webhooks/stripe", {**event, "id": vector["id"]}))[0]
-            assert status == (500 if vector["is_refused"] else 204), vector
-        program.kill()
+    # A second receiver gets the same event for another action.
+    program = start_copy(folder, "Receive webhooks", {"order.paid": "bonus.paid", "payments + 1": "payments + 10"})
+    assert until(lambda: program.post("/webhooks/stripe", event))[0] == 204
+    program.kill()
+    assert db.execute("SELECT payments FROM orders WHERE id = %s", [order]).fetchone() == (12,)
+    program = start(folder, "Receive webhooks")
+    for vector in MESSAGE_IDS:
+        status = until(lambda: program.post("/webhooks/stripe", {**event, "id": vector["id"]}))[0]
+        assert status == (500 if vector["is_refused"] else 204), vector
+    program.kill()
 
 
 def consume_a_queue(folder, db):
@@ -251,8 +231,7 @@ def consume_a_queue(folder, db):
     until(lambda: db.execute("SELECT count(*) FROM orders WHERE id > 1000").fetchone()[0])
     program.kill()
     server.send_signal(signal.SIGCONT)
-    if not IS_1_0:
-        pass_days(db, 29)
+    pass_days(db, 29)
 
     def is_done():
         group = queue.xinfo_groups("orders")[0]
@@ -268,35 +247,33 @@ def consume_a_queue(folder, db):
     program.start()
     until(is_done)
     program.kill()
-    if not IS_1_0:
-        # Another message with its id is an error, and stays in the queue. So is a message without an id.
-        queue.delete("orders")
-        queue.xgroup_create("orders", "shop", mkstream=True)
-        queue.xadd("orders", {"id": 1012}, id=message)
-        program.start()
-        assert program.process.wait() == 1 and queue.xinfo_groups("orders")[0]["pending"] == 1
-        handler = {}
-        exec(BLOCKS["Consume a queue"][0][1].split("\nposition = ")[0], handler)
-        placeholders = [vector["id"] for vector in MESSAGE_IDS if vector["is_refused"] and IS_CURRENT]
-        for missing in (None, "", *placeholders):
-            try:
-                handler["handle"](missing, {"id": 1013})
-                raise AssertionError("a message without an id was handled")
-            except ValueError as error:
-                assert "no id" in str(error), error
+    # Another message with its id is an error, and stays in the queue. So is a message without an id.
+    queue.delete("orders")
+    queue.xgroup_create("orders", "shop", mkstream=True)
+    queue.xadd("orders", {"id": 1012}, id=message)
+    program.start()
+    assert program.process.wait() == 1 and queue.xinfo_groups("orders")[0]["pending"] == 1
+    handler = {}
+    exec(BLOCKS["Consume a queue"][0][1].split("\nposition = ")[0], handler)
+    placeholders = [vector["id"] for vector in MESSAGE_IDS if vector["is_refused"]]
+    for missing in (None, "", *placeholders):
+        try:
+            handler["handle"](missing, {"id": 1013})
+            raise AssertionError("a message without an id was handled")
+        except ValueError as error:
+            assert "no id" in str(error), error
     assert [row[0] for row in db.execute("SELECT id FROM orders WHERE id > 1000 ORDER BY id")] == [*orders, 1011]
-    if IS_CURRENT:
-        # A second group handles a message that the first has had. No field takes the place of a message's id.
-        db.execute("CREATE TABLE invoices (id integer)")
-        queue.delete("orders")
-        queue.xgroup_create("orders", "billing", mkstream=True)
-        queue.xadd("orders", {"id": 1011}, id=message)
-        for order in 1012, 1013:
-            queue.xadd("orders", {"id": order, "message": "Happy birthday", "body": "A card"})
-        program = start_copy(folder, "Consume a queue", {'"shop"': '"billing"', "INTO orders": "INTO invoices"})
-        until(lambda: is_done() or program.process.poll() is not None)
-        program.kill()
-        assert db.execute("SELECT id FROM invoices ORDER BY id").fetchall() == [(1011,), (1012,), (1013,)]
+    # A second group handles a message that the first has had. No field takes the place of a message's id.
+    db.execute("CREATE TABLE invoices (id integer)")
+    queue.delete("orders")
+    queue.xgroup_create("orders", "billing", mkstream=True)
+    queue.xadd("orders", {"id": 1011}, id=message)
+    for order in 1012, 1013:
+        queue.xadd("orders", {"id": order, "message": "Happy birthday", "body": "A card"})
+    program = start_copy(folder, "Consume a queue", {'"shop"': '"billing"', "INTO orders": "INTO invoices"})
+    until(lambda: is_done() or program.process.poll() is not None)
+    program.kill()
+    assert db.execute("SELECT id FROM invoices ORDER BY id").fetchall() == [(1011,), (1012,), (1013,)]
     server.kill()
     server.wait()
 
@@ -458,26 +435,6 @@ def sell_to_ai_agents(folder, db):
     program.kill()
 
 
-def add_the_header_to_postgrest(_, db):
-    """The recipe of 1.0 to 1.3. PostgREST sets these settings, calls the function in one transaction, and reads the status and the headers."""
-    principal = db.execute("INSERT INTO principals VALUES (gen_random_uuid()) RETURNING id::text").fetchone()[0]
-    for _, text in BLOCKS["Add the header to PostgREST"]:
-        db.execute(text)
-
-    def call(body, **headers):
-        with psycopg.connect() as connection:
-            for name, value in {"path": "/rpc/create_order", "headers": json.dumps(headers), "jwt.claims": json.dumps({"sub": principal})}.items():
-                connection.execute("SELECT set_config('request.' || %s, %s, true)", [name, value])
-            return connection.execute("SELECT create_order(%s::text::json)::text, current_setting('response.status'), current_setting('response.headers')", [body]).fetchone()
-
-    header = {"idempotency-key": key()}
-    first, second = call('{"sku": "P", "quantity": 1}', **header), call('{"quantity": 1, "sku": "P"}', **header)
-    assert first[:2] == second[:2] and first[1] == "200" and "Idempotent-Replay" in second[2], (first, second)
-    assert call('{"sku": "P", "quantity": 2}', **header)[1] == "422"
-    assert call('{"sku": "P", "quantity": 1}')[1] == "200"
-    assert db.execute("SELECT count(*) FROM orders WHERE sku = 'P'").fetchone() == (2,)
-
-
 def write_an_outbox(folder, db):
     db.execute("TRUNCATE outbox RESTART IDENTITY")
     program = start(folder, "Write an outbox")
@@ -490,7 +447,7 @@ def write_an_outbox(folder, db):
     assert db.execute("SELECT topic, message ->> 'sku' FROM outbox").fetchall() == [("order.created", "O")]
     program.kill()
     # Later messages fill the places of old ones, and two relays send them.
-    later = 0 if IS_1_0 else 450
+    later = 450
     db.execute("INSERT INTO outbox (topic) SELECT 'gone' FROM generate_series(1, 50)")
     db.execute("INSERT INTO outbox (topic) SELECT 'order.paid' FROM generate_series(1, %s)", [later // 3])
     db.execute("DELETE FROM outbox WHERE topic = 'gone'")
@@ -509,57 +466,23 @@ def write_an_outbox(folder, db):
             for (let batch = 2; batch < 5; batch++) await relay(send);
             process.exit();"""
         return subprocess.Popen(["node", "--input-type=module", "--eval", script], cwd=folder, env=environment, stdout=subprocess.PIPE, text=True)
-    if not IS_1_0:  # One is killed while it sends the first message, and three others wait for it.
-        killed = relays("({ id }) => new Promise(() => console.log(id))")
-        assert killed.stdout.readline() == "1\n"
+    # One is killed while it sends the first message, and three others wait for it.
+    killed = relays("({ id }) => new Promise(() => console.log(id))")
+    assert killed.stdout.readline() == "1\n"
     relay = relays("({ id }) => console.log(id)")
-    if not IS_1_0:
-        until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone() == (3,))
-        killed.kill()
-        killed.wait()
+    until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone() == (3,))
+    killed.kill()
+    killed.wait()
     ids = [int(line) for line in relay.communicate()[0].split()]
     assert ids == sorted(ids) and len(ids) == 1 + later and ids[0] == 1, ids
     assert db.execute("SELECT count(*) FROM outbox").fetchone() == (0,)
 
 
-def see_if_it_happened(_, db):
-    """Only the released pages have this recipe."""
-    (_, function), = BLOCKS["See if it happened"]
-    db.execute(function)
-    user, = db.execute("INSERT INTO principals VALUES (idempotency_key('user', 'support')) RETURNING id").fetchone()
-
-    def request(status, body=None, **options):
-        """Its key, after it has ended with this response."""
-        name = key()
-        with psycopg.connect() as connection:
-            connection.execute("SELECT idempotency_begin_request(%s, %s, 'orders.create', sha256(''))", [user, name])
-            arguments = {"principal_id": user, "key": name, "status": status, "body": body, **options}
-            function = "idempotency_end_with_headers" if "headers" in options else "idempotency_end_request"
-            stored, = connection.execute(f"SELECT stored FROM {function}({', '.join(f'{name} => %({name})s' for name in arguments)})", arguments).fetchone()
-            if not stored:
-                connection.rollback()
-        return name
-
-    def said(name, user=user):
-        return db.execute("SELECT did_it_happen(%s, %s)", [str(user), name]).fetchone()[0]
-    text = {"headers": json.dumps({"Content-Type": "text/plain"})}
-    done = request(201, "{}"), request(204), request(200, "OK", **text), request(201, '{"password": "x"}', one_time_secret=True)
-    assert {said(name) for name in done} == {"done"}
-    refused = request(409, '{"code": "out_of_stock"}'), request(400, '{"pointer": "#/one_time_secret"}'), request(409, "Sold out", **text)
-    assert {said(name) for name in refused} == {"refused"}
-    # A request that failed, one that never came, a key with a typing error, and an unknown user.
-    assert {said(name) for name in (request(503), key(), "0189")} | {said(key(), uuid.uuid4())} == {"not known yet"}
-    assert said("") == "not known yet"
-
-
 def install(folder):
-    """Today's page runs where a package puts the functions, outside of the search path."""
-    if sys.argv[1:]:
-        subprocess.run(["migrations/migrate", "up", "dbname=shop"], stdout=subprocess.DEVNULL, check=True)
-    else:
-        subprocess.run(["npx", "pg-idempotency", "install"], cwd=folder, stdout=subprocess.DEVNULL, check=True)
+    """The page runs where a package puts the functions, outside of the search path."""
+    subprocess.run(["npx", "pg-idempotency", "install"], cwd=folder, stdout=subprocess.DEVNULL, check=True)
     with psycopg.connect(autocommit=True) as db:
-        db.execute(SCHEMA if sys.argv[1:] else manual.example("recipes-search-path"))
+        db.execute(manual.example("recipes-search-path"))
 
 
 def main():
@@ -572,7 +495,7 @@ def main():
         shop.create_database()
         shop.create_roles()
         shop.psql("shop_owner", "DROP TABLE orders")  # the page has its own
-        os.environ.update(shop.environment(SUPERUSER if sys.argv[1:] else "shop_owner"), PGDATABASE="shop")
+        os.environ.update(shop.environment("shop_owner"), PGDATABASE="shop")
         package = subprocess.run(["npm", "pack", "--silent", "--pack-destination", name, "./client/node"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
         modules = subprocess.check_output(["tests/support/node_modules.sh", os.environ.get("BUILD", "build")], text=True).strip()
         os.symlink(modules, f"{name}/node_modules")

@@ -203,10 +203,9 @@ def test_login_that_has_to_set_its_role_cannot_enter_this_database(shop: Shop) -
 
 
 def test_update_keeps_the_keys_and_what_the_operator_has_revoked(shop: Shop) -> None:
-    released = "SCHEMA idempotency VERSION '1.10';\nSELECT"
-    shop.shell(
-        SUPERUSER, example("setup-extension").replace("SCHEMA idempotency;\nSELECT", released)
-    )
+    shop.shell(SUPERUSER, example("setup-extension"))
+    earlier = "UPDATE pg_extension SET extversion = '1.11' WHERE extname = 'pg_idempotency'"
+    shop.psql(SUPERUSER, earlier)
     assert request(shop) == "started"
     revoke = """
         REVOKE ALL ON SCHEMA idempotency FROM PUBLIC;

@@ -1,7 +1,7 @@
 """Seeded random requests, on which all implementations have to agree.
 
 The extension and the SQL-only installation return the same and store the same, and
-idempotency_open replays the rows of version 1.2 as that version did.
+idempotency_open replays the rows of format 2 as the release that wrote them did.
 Usage, once run.sh has made the databases: random_calls.py [REQUESTS [SEED]]
 """
 
@@ -265,7 +265,7 @@ def main() -> int:
         compare_installations(installations, requests)
         print(f"ok the installations agree on {installations.seen.total()} calls")
         compare_with_released(installations, requests // 5)
-        print("ok the rows of version 1.2 replay as they did")
+        print("ok the rows of format 2 replay as they did")
     except Disagreement as disagreement:
         print(f"not ok the implementations agree\n{disagreement}")
         return 1

@@ -35,7 +35,7 @@ store_the_same_statuses() {
 start_server ${SERVER_SETTING:+-c "$SERVER_SETTING"}
 stop_autovacuum
 case $suite in
-  regress | statements) run_tests regress/pg_regress "${regress[@]}" ;; # the first one makes the tables
+  regress) run_tests regress/pg_regress "${regress[@]}" ;; # the first one makes the tables
   isolation)
     new_database isolation migrations
     add_helpers

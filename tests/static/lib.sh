@@ -2,8 +2,8 @@
 # shellcheck shell=bash
 . "$(dirname "${BASH_SOURCE[0]}")/../support/lib.sh"
 
-# The programs of released versions stay as they were.
-tests/support/files.sh | grep -v '^tests/released/[0-9]' >"$work/files"
+# Recorded rows and responses stay as they were.
+tests/support/files.sh | grep -vE '^tests/formats/.*/(rows\.sql|responses)$' >"$work/files"
 files_like() { grep -E "$1" "$work/files"; }                                # PATTERN
 new_files_like() { files_like "$1" | grep -vxFf tests/static/older_files; } # PATTERN
 

@@ -44,8 +44,8 @@ mapfile -t older_cpp < <(grep -E '\.(cpp|hpp)$' tests/static/older_files)
 mapfile -t new_go < <(new_files_like '\.go$')
 mapfile -t scripts < <(scripts_among "${all[@]}")
 mapfile -t new_scripts < <(scripts_to_format)
-# Released scripts never change, and the other two are older than this rule.
-mapfile -t new_sql < <(files_like '^sql/.*\.sql$' | grep -vE '^sql/(released/.*|portable|pg_idempotency)\.sql$')
+# These three are older than this rule.
+mapfile -t new_sql < <(files_like '^sql/.*\.sql$' | grep -vE '^sql/(portable/(keys|settings)|extension/declarations)\.sql$')
 mapfile -t spelled < <(files_like '\.(cpp|hpp|c|h|md|sql|spec|sh)$|^Makefile$')
 
 holds no_dash_but_the_hyphen a.md 'one \xe2\x80\x93 two' "${all[@]}"

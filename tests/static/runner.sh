@@ -61,14 +61,14 @@ tests/support/files.sh | tar --create --files-from=- | tar --extract --directory
 (cd "$work/archive" && mkdir -p build client/node/test/node_modules && touch build/a.py client/node/test/node_modules/a.js extension/begin.o client/new.py)
 test_that 'an archive has the files of the checkout, and each new one' \
   diff <({ tests/support/files.sh && echo client/new.py; } | sort) <("$work/archive/tests/support/files.sh" | sort)
-test_that 'an archive leaves out the released programs' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" released upgrade.dependents labels
+test_that 'an archive leaves out the earlier releases' ends_with 0 '^leaving out' "$work/archive/tests/run.sh" upgrade labels
 test_that 'an archive leaves out the suites that clone it' \
   ends_with 0 '^leaving out matrix.17 matrix.18 drogon.oldest drogon.newest, because' "$work/archive/tests/run.sh" matrix drogon labels
-test_that 'a run that leaves out everything is no success' ends_with 2 '^leaving out' "$work/archive/tests/run.sh" released
+test_that 'a run that leaves out everything is no success' ends_with 2 '^leaving out' "$work/archive/tests/run.sh" upgrade
 
 # Neither a compiler nor PostgreSQL: only what every system with bash has.
 mkdir "$work/basics"
-for program in bash cat cut dirname make nproc readlink sed sha256sum tee; do ln -s "$(command -v "$program")" "$work/basics"; done
+for program in bash cat cut dirname grep make nproc readlink sed tee xargs; do ln -s "$(command -v "$program")" "$work/basics"; done
 in_archive() { env --chdir="$work/archive" PATH="$work/basics" "$@"; }
 echo '-- a new line' >>"$work/archive/sql/requests/effects.sql"
 test_that 'a stale schema.sql is seen' ends_with 2 'schema.sql is stale; run: make schema' make -C "$work/archive" codegen-check

@@ -18,7 +18,6 @@ Tests in Python import this module. The others run one of these commands:
     manual.py example LABEL                the code with this label
     manual.py rows LABEL                   the rows of a table, with tabs between the cells
     manual.py refusals                     the ids of all refusals
-    manual.py block PAGE LANGUAGE NUMBER   a block of a released page, which has no labels
     manual.py links PAGE...                each link, as PAGE:TARGET
     manual.py sentences PAGE...            each piece of code in a sentence
     manual.py split PAGE FOLDER            writes each part of the page to a file
@@ -112,14 +111,6 @@ def blocks(page: str | Path, language: str) -> list[str]:
     return [part.text for part in _blocks_in(_read(page)) if part.kind == language]
 
 
-def block(page: str | Path, language: str, number: int) -> str:
-    """The blocks of each language are counted from 1."""
-    found = blocks(page, language)
-    if not 1 <= number <= len(found):
-        raise LookupError(f"{page} has no {language} block with the number {number}")
-    return found[number - 1]
-
-
 def split(page: str | Path, folder: Path) -> None:
     """Writes files that are named after the line, the order and the kind, such as 0042_007.sql.
 
@@ -175,8 +166,6 @@ def _run(command: str = "", *arguments: str) -> str:
         return "\n".join("\t".join(row) for row in rows(arguments[0]))
     if call == ("refusals", 0):
         return "\n".join(sorted(refusals()))
-    if call == ("block", 3):
-        return block(arguments[0], arguments[1], int(arguments[2]))
     if command == "links":
         return "\n".join(f"{page}:{target}" for page in arguments for target in links(page))
     if command == "sentences":

@@ -4,7 +4,6 @@
 #   run.sh [--failover|--slow-server] SERVICE[,SERVICE...] [TEST...]    services.sh has the names, and an option chooses those rules
 #
 # INSTALLATION=portable uses the SQL-only installation, and POOLER=pgbouncer connects through PgBouncer.
-# INSTALLATION=1.6 uses the SQL-only installation of that release, after tests/released/unpack.sh.
 # ENCODING=SQL_ASCII gives the database that encoding.
 # NODE_PACKAGES names other versions to install.
 # MONITORING=sentry|opentelemetry runs the services of one language beside that library. To add a comment to each
@@ -33,17 +32,6 @@ install_newest_python_frameworks() { # PACKAGE...
   "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@" \
     django flask fastapi python-multipart gunicorn uvicorn 'sqlalchemy[asyncio]' 'psycopg[binary]' psycopg2-binary asyncpg
   export GUNICORN=$work/venv/bin/gunicorn
-}
-
-# Like start_protocol_server, with the functions of a release.
-start_released_server() { # VERSION
-  start_server -c deadlock_timeout=50ms
-  start_protocol_proxy
-  new_database test
-  sql test 'ALTER DATABASE test SET search_path = public, idempotency'
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname test --file "tests/released/$1/client/node/schema.sql" >/dev/null
-  sql test 'CREATE ROLE service LOGIN SUPERUSER' 'CREATE ROLE conformance_visitor'
-  psql --no-psqlrc --quiet --dbname test --file tests/conformance/protocol/setup.sql
 }
 
 start_service() { start_http_server "${behind_proxy[@]}" "${service[@]}"; }
@@ -120,10 +108,7 @@ if [ "${#packages[@]}" != 0 ]; then
     --prefix "$work/apps" "${packages[@]}" "$work"/pg-idempotency-*.tgz
 fi
 
-case ${INSTALLATION:-} in
-  [0-9]*) start_released_server "$INSTALLATION" ;;
-  *) start_protocol_server test "${INSTALLATION:-extension}" ;;
-esac
+start_protocol_server test "${INSTALLATION:-extension}"
 behind_proxy=(env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test)
 for name in ${1//,/ }; do
   choose_service "$name"

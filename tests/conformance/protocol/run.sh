@@ -54,7 +54,7 @@ all_fail_with_a_deadline() { # RULE...: of those about a slow server
 }
 # Prints each line that starts the program without --service, or with features of its own choice.
 calls_past_the_list() { # FOLDER...
-  grep --recursive --line-number --extended-regexp --include='*.sh' --exclude-dir={protocol,released,node_modules} \
+  grep --recursive --line-number --extended-regexp --include='*.sh' --exclude-dir={protocol,node_modules} \
     '^[^#]*/(check|libraries)\.py"? ' "$@" | awk '!/--service / || /--with/'
 }
 

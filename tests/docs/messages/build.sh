@@ -1,19 +1,17 @@
 #!/usr/bin/env bash
 # Builds the consumer of one language.
 #
-#   build.sh cpp|released|go|java FOLDER
+#   build.sh cpp|go|java FOLDER
 set -euo pipefail
 folder=$(realpath "$2")
 cd "$(dirname "$0")/../../.."
 
 case $1 in
-  cpp | released)
-    library=client/src/libpq/message.cpp
-    [ "$1" = cpp ] || library=tests/released/1.8/$library
+  cpp)
     mkdir -p "$folder/idempotency"
     ln -sfn "$PWD/client/core" "$folder/idempotency/core"
     # As one unit, the files read the standard headers only once.
-    printf '#include "%s"\n' client/core/{key,key_parameters,uuid}.cpp "$library" \
+    printf '#include "%s"\n' client/core/{key,key_parameters,uuid}.cpp client/src/libpq/message.cpp \
       tests/docs/messages/consumer.cpp >"$folder/all.cpp"
     # shellcheck disable=SC2046
     g++ -std=c++20 -O0 -Wall -Wextra -fsanitize=address,undefined -fno-sanitize-recover=all \

@@ -1,4 +1,4 @@
-// Redirects, forms, uploads and steps in Express, and the other entry points that 1.2 added.
+// Redirects, forms, uploads and steps in Express, and in handlers of the Fetch API.
 import express from 'express';
 import multer from 'multer';
 import pg from 'pg';

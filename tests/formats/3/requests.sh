@@ -1,7 +1,9 @@
-# The requests for the services in this folder. Sourced by tests/operations/upgrade/lib.sh, which has send and key.
+# The requests for the services in this folder. Sourced by ../lib.sh.
 # shellcheck shell=bash
 
-requests_1_3() { # down|up: the bank
+compared_headers=(location content-type content-disposition etag)
+
+requests() { # down|up: the bank
   local user=(--header "User: $service") order=(--json '{"sku": "A-1"}')
 
   # One key, and another order for each sender.
@@ -32,4 +34,10 @@ requests_1_3() { # down|up: the bank
   [ "$1" = down ] || send e '/orders?taken' "${order[@]}" "${user[@]}"
   send e /steps "${order[@]}" --header "Bank: $1" "${user[@]}"
   send e /steps "${order[@]}" --header "Bank: $1" --header "Cart: first of $service" --header 'Tenant: a'
+}
+
+finished_the_rest() { # DATABASE
+  [ "$(grep -c ' /steps 201 .* same key: true' "$work/retries")" = 6 ] &&
+    [ "$(grep -c ' /orders?taken 422 .*idempotency_key_reuse' "$work/retries")" = 3 ] &&
+    is '69|9|9' "$1" "SELECT count(*), count(*) FILTER (WHERE name ~ 'reserve'), count(*) FILTER (WHERE name ~ 'finish') FROM effects"
 }

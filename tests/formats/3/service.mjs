@@ -1,4 +1,4 @@
-// Tenants, guests, binary bodies, forms, uploads and steps in Express, as version 1.3 has them.
+// Tenants, guests, binary bodies, forms, uploads and steps in Express.
 import express from 'express';
 import multer from 'multer';
 import pg from 'pg';

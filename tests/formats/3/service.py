@@ -1,4 +1,4 @@
-"""Tenants, guests, binary bodies, forms, uploads and steps in Flask, as version 1.3 has them."""
+"""Tenants, guests, binary bodies, forms, uploads and steps in Flask."""
 from flask import Flask, Response, request
 from pg_idempotency import in_steps
 from pg_idempotency.flask import idempotency

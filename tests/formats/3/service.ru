@@ -1,6 +1,6 @@
 # frozen_string_literal: true
 
-# Tenants, guests, binary bodies, forms, uploads and steps in Rails, as version 1.3 has them.
+# Tenants, guests, binary bodies, forms, uploads and steps in Rails.
 require 'active_record/railtie'
 require 'action_controller/railtie'
 require 'pg_idempotency'

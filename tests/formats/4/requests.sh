@@ -1,7 +1,9 @@
-# The requests for the services in this folder. Sourced by tests/operations/upgrade/lib.sh, which has send and key.
+# The requests for the services in this folder. Sourced by ../lib.sh.
 # shellcheck shell=bash
 
-requests_1_4() { # down|up: the bank
+compared_headers=(location content-type set-cookie)
+
+requests() { # down|up: the bank
   local order=(--json '{"sku": "A-1"}' --header "User: $service" --header "Bank: $1")
 
   send 1 /orders "${order[@]}"
@@ -11,4 +13,10 @@ requests_1_4() { # down|up: the bank
   send 3 '/payments?marked' "${order[@]}"
   send 4 '/payments?unmarked' "${order[@]}"
   send 5 '/payments?temporary' "${order[@]}"
+}
+
+finished_the_rest() { # DATABASE
+  [ "$(grep -c ' /payments?marked 409 .*outcome_unknown' "$work/retries")" = 3 ] &&
+    [ "$(grep -cE ' /payments\?(unmarked|temporary) 201 ' "$work/retries")" = 6 ] &&
+    is '12|6' "$1" "SELECT count(*), count(*) FILTER (WHERE name ~ 'payment') FROM effects"
 }

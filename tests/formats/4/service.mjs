@@ -1,4 +1,4 @@
-// Own commits, replayed cookies and temporary statuses in Express, as version 1.4 has them.
+// Own commits, replayed cookies and temporary statuses in Express.
 import express from 'express';
 import pg from 'pg';
 import { current, protect } from 'pg-idempotency';

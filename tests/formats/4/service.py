@@ -1,4 +1,4 @@
-"""Own commits, replayed cookies and temporary statuses in Flask, as version 1.4 has them."""
+"""Own commits, replayed cookies and temporary statuses in Flask."""
 from typing import Any
 
 from flask import Flask, Response, request

@@ -1,6 +1,6 @@
 # frozen_string_literal: true
 
-# Own commits, replayed cookies and temporary statuses in Rails, as version 1.4 has them.
+# Own commits, replayed cookies and temporary statuses in Rails.
 require 'active_record/railtie'
 require 'action_controller/railtie'
 require 'pg_idempotency'

@@ -1,8 +1,9 @@
-# The requests for the services in this folder. Sourced by tests/operations/upgrade/lib.sh, which
-# has send.
+# The requests for the services in this folder. Sourced by ../lib.sh.
 # shellcheck shell=bash
 
-requests_1_7() { # down|up: the bank
+compared_headers=(location content-type)
+
+requests() { # down|up: the bank
   local refund=(--json '{"amount": 5}' --header "User: $service" --header "Bank: $1")
 
   # The handler fails after its write, and an operator resolves the key. So the first response that
@@ -16,4 +17,9 @@ requests_1_7() { # down|up: the bank
   fi
   send 1 /refunds "${refund[@]}"
   send 2 /refunds "${refund[@]}"
+}
+
+finished_the_rest() { # DATABASE
+  [ "$(grep -cE ' /refunds (201|303) .* replay=true ' "$work/retries")" = 6 ] &&
+    is 6 "$1" 'SELECT count(*) FROM effects'
 }

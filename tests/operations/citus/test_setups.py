@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 import uuid
+from pathlib import Path
 
 import pytest
 from conftest import MIGRATE, Database, run, succeeds
 
 SCHEMA = "client/node/schema.sql"
-RELEASED_SCHEMA = "tests/released/1.4/client/node/schema.sql"
 NEEDS_EXTENSION = "ERROR:  Citus needs the extension"
 WARNING = "WARNING:  Citus needs the extension pg_idempotency and its migration"
 
 
 @pytest.fixture
-def sql_only(database: Database) -> Database:
+def sql_only(database: Database, tmp_path: Path) -> Database:
     """Its owner has installed version 1.4 before Citus came."""
-    succeeds(database.run_script(RELEASED_SCHEMA, user=database.name))
+    script = tmp_path / "schema.sql"
+    script.write_bytes(subprocess.check_output(["tests/support/release.sh", "portable", "1.4"]))
+    succeeds(database.run_script(str(script), user=database.name))
     database.add_citus()
     return database
 

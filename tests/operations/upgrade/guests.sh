@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
 # All guests share one principal, whose row the foreign key locks. Without that constraint they write no multixacts, their stored keys replay,
-# and no update brings it back. from_source.sh has the packages of 1.3 on such a table.
+# and no update brings it back.
 . "$(dirname "$0")/lib.sh"
 
 foreign_keys="SELECT count(*) FROM pg_constraint WHERE contype = 'f' AND conrelid::regclass::text LIKE 'idempotency_keys%'"
 # The commands of the manual.
+drop_foreign_key() { # DATABASE
+  sql "$1" "SET lock_timeout = '5s'" 'ALTER TABLE idempotency_keys DROP CONSTRAINT idempotency_keys_principal_id_fkey'
+}
 add_foreign_key() { # DATABASE
   sql "$1" BEGIN 'LOCK TABLE idempotency_keys IN SHARE ROW EXCLUSIVE MODE' \
     'INSERT INTO principals SELECT DISTINCT principal_id FROM idempotency_keys ON CONFLICT DO NOTHING' \
@@ -41,32 +44,31 @@ is_quiet() { # DATABASE: nothing is missing, and nothing gets a warning
 }
 
 start_server -c max_prepared_transactions=64 -c autovacuum=off
+$release offer "$cluster"
 use_packages "$PWD/client"
-use_services 1.3
+use_services 3
 sql postgres 'CREATE ROLE service LOGIN'
 # The first multixact of a server takes one more member.
 sql postgres 'CREATE TABLE locked AS SELECT' BEGIN 'SELECT FROM locked FOR SHARE' 'SAVEPOINT s' 'DELETE FROM locked' COMMIT
 
 for database in extension portable partitioned; do
-  has_history || [ "$database" != portable ] || continue
   new_database "$database"
-  install_as_package "$database" "${database/partitioned/extension}" public 1.3
-  create_effects "$database"
-  sql "$database" 'GRANT idempotency_app TO service' 'GRANT ALL ON effects, effects_id_seq TO service'
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
+  install_release "$database" 1.11 "${database/partitioned/extension}"
+  load_rows "$database" "$stored/rows.sql"
+  sql "$database" 'SELECT FROM idempotency_install()' 'GRANT idempotency_app TO service' 'GRANT ALL ON effects, effects_id_seq TO service'
   [ "$database" != partitioned ] || migrations/migrate up "dbname=$database" migrations/partitioned >/dev/null
 
   # The second guest writes two members, and the last one 64.
   test_that "$database: with the foreign key, 64 guests write 2,079 members" guests_write 2079 "$database" before
   drop_foreign_key "$database"
-  test_that "$database: the update works without it" update "$database"
+  test_that "$database: the update works without it" migrate_up "$database"
   test_that "$database: an installation misses nothing" is_quiet "$database"
   test_that "$database: the cleanup works" sql "$database" "SET idempotency.partition_interval = '7 days'" 'CALL idempotency_cleanup()'
   test_that "$database: none of them brings it back" is 0 "$database" "$foreign_keys"
 
   test_that "$database: 64 guests write no member" guests_write 0 "$database" after
   test_that "$database: a guest from before replays" is 'send|204' "$database" "$(replay 'before 1' '{"guest": true}')"
-  PGUSER=service test_that "$database: the guests of 1.3 replay, and steps go on" goes_on "$database" "$stored/responses"
+  PGUSER=service test_that "$database: the guests of format 3 replay, and steps go on" services_replay "$database" "$stored/responses"
   test_that "$database: a new user runs at once, and replays" is $'commit\nsend|204' "$database" 'SET ROLE service' "$(request new)" "$(replay new)"
   test_that "$database: and gets no row" is 0 "$database" "SELECT count(*) FROM principals WHERE id = idempotency_key('user', 'new')"
   test_that "$database: an unknown principal gets no 401" is commit "$database" "$(request unknown '{"create_principal": false}')"

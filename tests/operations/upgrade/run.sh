@@ -1,132 +1,152 @@
 #!/usr/bin/env bash
-# Databases with the SQL of each released version get this one, in both installations. Every stored key replays, and the result is like a new installation.
-# It compiles no old commit, because the stored rows are in tests/released.
+# Updates a database of each release, in both installations. The rows stay as they are and replay,
+# the user's objects and privileges survive, and the rest is like a new installation.
+# It compiles no old commit: last_release.sh has a server with the old library.
+#
+#   run.sh [VERSION...]   starts only from these releases
 . "$(dirname "$0")/lib.sh"
 
-goose_table='CREATE TABLE goose_db_version (id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
+rows() { sql "$1" 'TABLE principals ORDER BY id' 'TABLE idempotency_keys ORDER BY principal_id, key'; } # DATABASE
 
-# The migrations never change. Only the functions that the third one installs do.
-install_released() { # DATABASE VERSION extension|portable
-  local functions="CREATE EXTENSION pg_idempotency VERSION '$2';"
-  [ "$3" = extension ] || functions="\\\\i tests/released/$2/portable.sql"
-  new_database "$1"
-  sed -s "/+goose Down/,\$d; s|^CREATE EXTENSION .*|$functions|" migrations/0000[1-3]_*.sql | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1"
-  sql "$1" "$goose_table" 'INSERT INTO goose_db_version (version_id, is_applied) SELECT generate_series(0, 3), true'
+# What an application and its operator have added. 1.0 has neither settings nor idempotency_configure.
+add_dependents() { # DATABASE VERSION
+  sql "$1" "CREATE TABLE orders (user_id text, owner uuid GENERATED ALWAYS AS (idempotency_key(user_id)) STORED)" \
+    "INSERT INTO orders VALUES ('ann')" \
+    "CREATE INDEX ON orders (idempotency_fingerprint('POST', '/', user_id))" \
+    "CREATE POLICY own ON orders USING (idempotency_key('user', user_id) = current_setting('app.principal')::uuid)" \
+    'CREATE VIEW waiting AS SELECT * FROM idempotency_waiting' \
+    "CREATE VIEW begun AS SELECT * FROM idempotency_begin(NULL, NULL, 'a', '')" \
+    "CREATE FUNCTION idempotency_of_the_application() RETURNS uuid RETURN idempotency_key('a')" \
+    'REVOKE ALL ON FUNCTION idempotency_of_the_application FROM PUBLIC' \
+    'GRANT EXECUTE ON FUNCTION idempotency_key TO auditor'
+  [ "$2" = 1.0 ] || sql "$1" 'REVOKE ALL ON FUNCTION idempotency_configure FROM PUBLIC'
 }
-has_installation() { # DATABASE VERSION extension|portable
-  is "$2|$3" "$1" "SELECT idempotency_version(), CASE count(*) WHEN 0 THEN 'portable' ELSE 'extension' END FROM pg_extension WHERE extname = 'pg_idempotency'"
+dependents() { # DATABASE
+  sql "$1" 'TABLE orders' 'TABLE waiting' 'SELECT idempotency_of_the_application()' '\d orders' '\d+ begun' \
+    "SELECT 'idempotency_begin'::regproc::oid, 'idempotency_key'::regproc::oid, 'idempotency_waiting'::regclass::oid"
 }
-test_old_schema() { # NAME DATABASE VERSION
-  ! has_history || test_that "$1: its schema.sql still runs" psql --no-psqlrc --quiet --dbname "$2" --file "$(schema_of "$3")"
+has_the_privileges() { # DATABASE VERSION
+  local is_configure_public=f
+  [ "$2" != 1.0 ] || is_configure_public=t
+  is "t|t|f|f|$is_configure_public" "$1" "SELECT
+    has_function_privilege('auditor', 'idempotency_key'::regproc, 'EXECUTE'),
+    has_function_privilege('idempotency_app', 'idempotency_begin'::regproc, 'EXECUTE'),
+    has_function_privilege('public', 'idempotency_begin'::regproc, 'EXECUTE'),
+    has_function_privilege('public', 'idempotency_of_the_application'::regproc, 'EXECUTE'),
+    has_function_privilege('public', 'idempotency_configure'::regproc, 'EXECUTE')"
 }
-shows_a_form() { # of the service at $url
-  curl --silent "$url/form" | grep -c 'name="idempotency_key"'
+dump_has_the_privileges() { # DATABASE VERSION
+  new_database "$1_restored" && pg_dump "$1" | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1_restored" &&
+    has_the_privileges "$1_restored" "$2"
 }
-forms_have_the_field() { [ "$(with_each_service "$1" shows_a_form | xargs)" = '1 1 1' ]; } # DATABASE
+
+# As docs/upgrading.md says for those who have no checkout.
+update_without_migrate() { # DATABASE extension|portable
+  case $2 in
+    extension) sql "$1" 'ALTER EXTENSION pg_idempotency UPDATE; SELECT idempotency_install();' ;;
+    portable) psql --no-psqlrc --quiet --dbname "$1" --file client/node/schema.sql ;;
+  esac && is "$version" "$1" 'SELECT idempotency_version()'
+}
+
+begin="SELECT outcome FROM idempotency_begin($principal, '$(key 9)', 'a', sha256('x'))"
+refusal_names_the_update() { # DATABASE VERSION
+  local hint
+  ends_with 1 '55000: the extension pg_idempotency needs an update' sql "$1" "$begin" && grep -F "has version $2," "$work/said" &&
+    hint=$(sed -n 's/^HINT: .*run: //p' "$work/said") &&
+    is started "$1" BEGIN '\o /dev/null' "$hint" '\o' "$begin" ROLLBACK
+}
+test_before_the_update() { # NAME DATABASE VERSION: the server has the new library
+  case $3 in
+    1.[0-7]) test_that "$1: the new library refuses it, and its hint cures that" refusal_names_the_update "$2" "$3" ;;
+    *) test_that "$1: the new library serves it" format_1_replays "$2" ;;
+  esac
+}
+
+test_update() { # VERSION extension|portable
+  local database=$2_${1/./_} name="$2 $1" format
+  format=$(format_of "$1")
+  new_database "$database"
+  install_release "$database" "$1" "$2"
+  load_rows "$database" tests/formats/1/rows.sql
+  [ "$format" = 1 ] || load_rows "$database" "tests/formats/$format/rows.sql"
+  [ "$2" = portable ] || test_before_the_update "$name" "$database" "$1"
+  rows "$database" >"$work/rows"
+
+  sql postgres "CREATE DATABASE ${database}_copy TEMPLATE $database"
+  test_that "$name: migrate up" migrate_up "${database}_copy"
+  test_that "$name: definitions, comments and grants are those of a new database" is_like "$2" "${database}_copy"
+  test_that "$name: migrate leaves every row unchanged" diff "$work/rows" <(rows "${database}_copy")
+
+  add_dependents "$database" "$1"
+  [ "$1" = 1.0 ] || sql "$database" "SELECT idempotency_configure('key_ttl', '30 days')" >/dev/null
+  dependents "$database" >"$work/dependents"
+  test_that "$name: the update without migrate" update_without_migrate "$database" "$2"
+  test_that "$name: it leaves every row unchanged" diff "$work/rows" <(rows "$database")
+  test_that "$name: views, policies and indexes stay" diff "$work/dependents" <(dependents "$database")
+  test_that "$name: grants and revokes stay" has_the_privileges "$database" "$1"
+  test_that "$name: a dump has them" dump_has_the_privileges "$database" "$1"
+  [ "$1" = 1.0 ] || test_that "$name: the settings stay" is '30 days' "$database" "SELECT idempotency_setting('key_ttl')"
+
+  test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE idempotency_app' "$add_a_user"
+  test_that "$name: the cleanup works" sql "$database" 'CALL idempotency_cleanup()'
+  test_that "$name: the keys of format 1 replay" format_1_replays "$database"
+  [ "$format" != 1 ] || return 0
+  use_services "$format"
+  test_that "$name: the keys of format $format replay" services_replay "$database" "$stored/responses"
+}
 
 start_server
-test_that 'a new installation runs one script' test -s "$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency--$version.sql"
+$release offer "$cluster"
 use_packages "$PWD/client"
-use_services 1.2
+sql postgres 'CREATE ROLE auditor'
 for installation in extension portable; do
   new_database "$installation"
   migrations/migrate "$installation" "dbname=$installation" >/dev/null
-  for old in 1.0 1.2; do
-    database=${installation}_${old/./_} name="$installation $old"
-    install_released "$database" "$old" "$installation"
-    store "$database"
-    if [ "$old" = 1.2 ]; then
-      create_effects "$database"
-      psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
-      sql "$database" "SELECT idempotency_configure('key_ttl', '30 days')" >/dev/null
-    fi
-    test_that "$name: migrate up" update "$database"
-    test_that "$name: every key replays the same response" replays "$database"
-    test_that "$name: the application may go on" begins "$database" 'SET ROLE idempotency_app'
-    test_that "$name: definitions, comments and grants are those of a new database" is_like "$installation" "$database"
-    test_that "$name: the cleanup works" sql "$database" 'CALL idempotency_cleanup()'
-  done
-  test_that "$name: the settings stay" is '30 days' "$database" "SELECT idempotency_setting('key_ttl')"
-  test_that "$name: redirects, forms and uploads replay, and steps go on" goes_on "$database" "$stored/responses"
+  for old in ${*:-$($release versions | grep -vxF "$version")}; do test_update "$old" "$installation"; done
 done
-test_that 'the forms of 1.2 have their field' forms_have_the_field extension
+[ $# = 0 ] || exit 0
 
-# The services have a role of their own. The SQL-only installation belongs to a role that cannot create the extension, as on a managed server.
-use_services 1.3
+# As on a managed server: the installation has a schema of its own, and neither its owner nor the services are superusers.
 sql postgres 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE shop_owner LOGIN'
-declare -A installer=([extension]=postgres [portable]=shop_owner)
-declare -A usual_schema=([extension]=public [portable]=idempotency)
-for installation in extension portable; do
-  for schema in public idempotency; do
-    all_combinations || [ "$schema" = "${usual_schema[$installation]}" ] || continue
-    has_history || [ "$installation/$schema" = extension/public ] || continue
-    database=${installation}_1_3_$schema fresh=${installation}_$schema name="$installation 1.3 in $schema" owner=${installer[$installation]}
-    sql postgres "CREATE DATABASE $database OWNER $owner" "CREATE DATABASE $fresh OWNER $owner"
-    PGUSER=$owner install_as_package "$database" "$installation" "$schema" 1.3
-    PGUSER=$owner install_this_version "$fresh" "$installation" "$schema" >/dev/null 2>&1
-    # Only the statements of this script have the schema in their search path.
-    for each in "$database" "$fresh"; do sql postgres "ALTER ROLE postgres IN DATABASE $each SET search_path = public, $schema"; done
-    test_that "$name: it is installed" has_installation "$database" 1.3 "$installation"
-    store "$database"
-    create_effects "$database"
-    sql "$database" 'GRANT ALL ON effects, effects_id_seq TO service' "SELECT idempotency_configure('key_ttl', '30 days')" >/dev/null
-    psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
-
-    PGUSER=$owner PGOPTIONS='-c search_path=public' test_that "$name: the update" install_this_version "$database" "$installation" "$schema"
-    test_that "$name: it has this version" has_installation "$database" "$version" "$installation"
-    test_that "$name: definitions, comments and grants are those of a new database" is_like "$fresh" "$database"
-    # A service that is updated later still runs its migrations.
-    PGUSER=$owner test_old_schema "$name" "$database" 1.3
-    test_that "$name: and changes nothing" is_like "$fresh" "$database"
-    test_that "$name: the settings stay" is '30 days' "$database" "SELECT idempotency_setting('key_ttl')"
-    test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
-    test_that "$name: the cleanup works" sql "$database" 'CALL idempotency_cleanup()'
-    test_that "$name: every key replays the same response" replays "$database"
-    PGUSER=service test_that "$name: tenants, guests, bytes, forms and uploads replay, and steps go on" goes_on "$database" "$stored/responses"
-  done
+install_as_package() { PGUSER=shop_owner PGDATABASE=$1 "$work/node/node_modules/.bin/pg-idempotency" install; } # DATABASE
+for database in managed managed_new; do
+  sql postgres "CREATE DATABASE $database OWNER shop_owner" "ALTER ROLE postgres IN DATABASE $database SET search_path = public, idempotency"
 done
+install_as_package managed_new >/dev/null 2>&1
+$release portable 1.3 | sed "1,/^-- The packages run/s/\(new_schema = \)'public'/\1'idempotency'/" |
+  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname managed --username shop_owner
+use_services 3
+load_rows managed "$stored/rows.sql"
+sql managed 'GRANT ALL ON effects, effects_id_seq TO service'
+test_that 'managed: a package updates the database' install_as_package managed
+test_that 'managed: it is like a new database' is_like managed_new managed
+PGUSER=service test_that 'managed: the keys replay for the role of the services' services_replay managed "$stored/responses"
 
-for old in 1.4 1.5 1.7 1.8; do
-  use_services "$old"
-  for installation in extension portable; do
-    has_history || [ "$installation" = extension ] || continue
-    database=${installation}_$release name="$installation $old"
-    new_database "$database"
-    install_as_package "$database" "$installation" public "$old"
-    test_that "$name: it is installed" has_installation "$database" "$old" "$installation"
-    store "$database"
-    create_effects "$database"
-    psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" >/dev/null
-    test_that "$name: the update" install_this_version "$database" "$installation" public
-    test_old_schema "$name" "$database" "$old"
-    test_that "$name: definitions, comments and grants are those of a new database" is_like "$installation" "$database"
-    test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
-    test_that "$name: every key replays the same response" replays "$database"
-    test_that "$name: the responses of its services replay, and payments go on or stay unknown" goes_on "$database" "$stored/responses"
-  done
-done
+# A service that is updated later still runs its migrations.
+functions="SELECT md5(string_agg(oid || ' ' || xmin, ' ' ORDER BY oid)) FROM pg_proc WHERE proname LIKE 'idempotency%'"
+before=$(sql portable "$functions")
+test_that 'the schema.sql of 1.11 sees that the functions are newer' ends_with 0 'which is newer, so they stay' install_release portable 1.11 portable
+test_that 'and leaves them alone' is "$before" portable "$functions"
 
-# No update begins at the current version, so its keys go into a new installation.
-current_keys_replay() { # extension|portable
-  local database=${1}_current
-  new_database "$database" && migrations/migrate "$1" "dbname=$database" &&
-    create_effects "$database" &&
-    psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$database" --file "$stored/rows.sql" &&
-    goes_on "$database" "$stored/responses"
-}
-if [ -d "tests/released/$version/stored" ]; then
-  use_services "$version"
-  for installation in extension portable; do
-    test_that "$installation $version: its stored keys replay" current_keys_replay "$installation"
-  done
-fi
+test_that 'a switch to the extension names the dependents' \
+  ends_with 1 'view public.waiting depends on' migrations/migrate extension dbname=portable_1_11
+test_nothing 'it does not suggest CASCADE' "$(grep CASCADE "$work/said")"
+
+new_database taken
+install_release taken 1.4 extension
+sql taken "CREATE FUNCTION idempotency_open_cases() RETURNS text RETURN 'theirs'"
+test_that "an update does not take over another's function" ends_with 1 'not a member of extension' sql taken 'ALTER EXTENSION pg_idempotency UPDATE'
+
+test_that 'an update leaves the search path alone' is 'mine, public' extension_1_11_copy 'SET search_path = mine, public' BEGIN \
+  'DROP EXTENSION pg_idempotency' "CREATE EXTENSION pg_idempotency VERSION '1.11'" 'ALTER EXTENSION pg_idempotency UPDATE' 'SHOW search_path' ROLLBACK
+test_that 'a session notices when old functions take the place of new ones' ends_with 1 'needs an update' sql extension_1_11_copy \
+  "SELECT idempotency_save_final($principal, '$(key 8)', 'a', sha256('x'), 422)" \
+  'DROP EXTENSION pg_idempotency' "CREATE EXTENSION pg_idempotency VERSION '1.7'" "$begin"
 
 recorded_keys_replay() {
   mkdir "$work/recorded"
-  tests/operations/upgrade/record.sh 1.5 "$work/recorded" &&
-    new_database recorded migrations && create_effects recorded &&
-    psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname recorded --file "$work/recorded/rows.sql" &&
-    use_services 1.5 && goes_on recorded "$work/recorded/responses"
+  tests/formats/record.sh 4_text_keys "$work/recorded" && new_database recorded migrations &&
+    load_rows recorded "$work/recorded/rows.sql" && use_services 4_text_keys && services_replay recorded "$work/recorded/responses"
 }
 test_that 'record.sh: the keys that it has recorded replay' recorded_keys_replay
 
@@ -135,17 +155,4 @@ for change in "COMMENT ON FUNCTION idempotency_begin IS 'x'" 'GRANT EXECUTE ON F
   sql postgres 'DROP DATABASE IF EXISTS changed' 'CREATE DATABASE changed TEMPLATE extension'
   sql changed "$change"
   test_that "a difference is seen: $change" ends_with 1 '^>' is_like extension changed
-done
-define() { # DATABASE EXPRESSION
-  sql "$1" "CREATE OR REPLACE FUNCTION idempotency_sample() RETURNS text LANGUAGE sql AS \$\$
-    SELECT $2
-  \$\$"
-}
-for database in old_body new_body; do new_database "$database"; done
-for quote in "'" "\$query\$"; do
-  define old_body "$quote -- old $quote"
-  define new_body "$quote -- new $quote"
-  test_that "a difference is seen: after -- in $quote" ends_with 1 '^>' is_like old_body new_body
-  define new_body "$quote -- old $quote -- why"
-  test_that "a comment after $quote is no difference" is_like old_body new_body
 done

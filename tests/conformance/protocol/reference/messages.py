@@ -124,9 +124,8 @@ def sender_members(request: Request) -> Members:
 
 
 def request_members(request: Request, route: Route) -> Members:
-    # A database of version 1.3 would refuse this member, even with the value false.
     cookies = {"replay_cookies": True} if route.replay_cookies else {}
-    key_format = {"key_format": route.key_format} if route.key_format else {}  # since 1.5
+    key_format = {"key_format": route.key_format} if route.key_format else {}
     return {
         **sender_members(request),
         **older_members(request, route),

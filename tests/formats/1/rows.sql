@@ -1,0 +1,12 @@
+-- One row for each kind of response, as the SQL functions stored it in format 1. Only their end of life is changed.
+COPY principals FROM stdin;
+01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa
+\.
+COPY idempotency_keys FROM stdin;
+01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa	01890a5d-ac96-7b7c-8f89-37c3d0a6c002	orders.create	\\x2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881	completed	422	{"code": "sold_out", "status": 422}	\N	2027-01-05 17:38:10.118882+00	2027-01-06 17:38:10.118882+00
+01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa	01890a5d-ac96-7b7c-8f89-37c3d0a6c001	orders.create	\\x2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881	completed	201	{"id": "01890a5d-ac96-7b7c-8f89-37c3d0a6d001", "price": 1.50, "version": 3}	01890a5d-ac96-7b7c-8f89-37c3d0a6d001	2027-01-05 17:38:10.230995+00	2027-01-06 17:38:10.230995+00
+01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa	01890a5d-ac96-7b7c-8f89-37c3d0a6c003	orders.create	\\x2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881	completed	204	\N	\N	2027-01-05 17:38:10.333641+00	2027-01-06 17:38:10.333641+00
+01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa	01890a5d-ac96-7b7c-8f89-37c3d0a6c004	orders.create	\\x2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881	completed	201	{"one_time_secret": true}	\N	2027-01-05 17:38:10.424392+00	2027-01-06 17:38:10.424392+00
+01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa	01890a5d-ac96-7b7c-8f89-37c3d0a6c005	orders.create	\\x2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881	completed	200	"Zoë"	\N	2027-01-05 17:38:10.508478+00	2027-01-06 17:38:10.508478+00
+\.
+UPDATE idempotency_keys SET expires_at = now() + '1 day';

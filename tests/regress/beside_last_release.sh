@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Compares the responses and rows of both installations with those of the last release, which comes
+# from git and is compiled. Usage: beside_last_release.sh [RESPONSES [SEED]]
+. "$(dirname "$0")/../support/lib.sh"
+
+old=$work/old
+tests/support/release.sh unpack "$(tests/support/release.sh versions | tail -n 1)" "$old" extension client sql migrations tests/support
+make -s -j "$(nproc)" -C "$old/extension" INSTRUMENT=-O0 PG_CONFIG="$pg_config"
+old_server=$("$old/tests/support/cluster.sh" start "$work/o")
+start_server
+
+for installation in extension portable; do
+  before="$old_server dbname=$installation" after="$conninfo dbname=$installation"
+  sql "$old_server" "CREATE DATABASE $installation"
+  sql "$conninfo" "CREATE DATABASE $installation"
+  "$old/migrations/migrate" "${installation/extension/up}" "$before" >/dev/null
+  migrations/migrate "${installation/extension/up}" "$after" >/dev/null
+  test_that "${installation}_stores_and_sends_responses_as_the_last_release_does" \
+    /usr/bin/python3 tests/regress/random_responses.py "$before" "$after" "$@"
+done
