@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Any, Callable, NamedTuple, TypeVar
 
-from pg_idempotency._old_paths import keep_old_paths
 from pg_idempotency.context import Idempotency, current
 from pg_idempotency.installation import install
 
@@ -45,5 +44,3 @@ def in_steps(handler: Handler) -> Handler:
 
 # Functions that get each Event. They run in the thread of the request, so they must be quick.
 observers: list[Callable[[Event], object]] = []
-
-keep_old_paths()

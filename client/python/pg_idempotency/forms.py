@@ -14,7 +14,6 @@ from pg_idempotency._fingerprint.bodies import MULTIPART, PARSED_MAX, URLENCODED
 from pg_idempotency._fingerprint.bodies import TooLarge, media_type_of
 from pg_idempotency._fingerprint.form_parts import BrokenUpload, check_fields, find_values
 from pg_idempotency._fingerprint.limits import Limits
-from pg_idempotency._old_paths import keep_old_names
 
 FIELD = "idempotency_key"
 TYPES = (URLENCODED, MULTIPART)
@@ -158,6 +157,3 @@ def hash_of(content: BinaryIO) -> str:
         digest.update(piece)
     content.seek(0)
     return digest.hexdigest()
-
-
-keep_old_names(__name__)

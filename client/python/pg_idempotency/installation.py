@@ -7,7 +7,6 @@ import pkgutil
 import warnings
 from typing import Any, Iterator
 
-from pg_idempotency._old_paths import keep_old_names
 from pg_idempotency._quoting import literal
 
 SCHEMA = "idempotency"
@@ -140,6 +139,3 @@ def _run_with_asyncpg(connection: Any, statements: str) -> None:
 
     connection.exec_driver_sql("SELECT 1")  # SQLAlchemy sends BEGIN with the first statement
     await_only(connection.connection.driver_connection.execute(statements))
-
-
-keep_old_names(__name__)

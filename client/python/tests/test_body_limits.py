@@ -139,7 +139,9 @@ def test_searches_agree_with_plain_code(monkeypatch: Any) -> None:
     for _ in range(2000):
         text = b"".join(chance.choices(words, k=12)) + b"&idempotency_key=%41%41%41"
         keys = forms.keys_in(URLENCODED, text, True)
-        assert keys == read_form(URLENCODED, Body(text)).values_of(forms.FIELD)
+        fields = read_form(URLENCODED, Body(text)).fields
+        values = [value for name, value in fields if name == forms.FIELD.encode()]
+        assert keys == [value.decode("latin-1") for value in values]
         assert keys[-1] == "AAA"
         assert b"".join(without_boundary(Body(text), b"b")) == text.replace(b"--b", b"--")
 

@@ -81,11 +81,8 @@ def django_form(request: HttpRequest) -> HttpResponse:
     if sku == MISSING:
         raise Http404
     if not sku:
-        return HttpResponse(
-            engines["django"]
-            .from_string(PAGE.replace("FIELD", "request.idempotency_field"))
-            .render({}, request)
-        )
+        page = PAGE.replace("{{ FIELD }}", "{% idempotency_field %}")
+        return HttpResponse(engines["django"].from_string(page).render({}, request))
     with connection.cursor() as cursor:
         cursor.execute("INSERT INTO records VALUES (%s)", [sku])
     return django_redirect("/thanks")
@@ -173,7 +170,7 @@ def project(own_database: None) -> Iterator[None]:
     sql("CREATE TABLE IF NOT EXISTS records (sku text); TRUNCATE records")
     templates = {
         "BACKEND": "django.template.backends.django.DjangoTemplates",
-        "OPTIONS": {"context_processors": ["django.template.context_processors.request"]},
+        "OPTIONS": {"builtins": ["pg_idempotency.templatetags.pg_idempotency"]},
     }
     with override_settings(
         ROOT_URLCONF=__name__,

@@ -34,9 +34,6 @@ class Form(NamedTuple):
     fields: list[Field]
     files: list[File]
 
-    def values_of(self, name: str) -> list[str]:
-        return [value.decode("latin-1") for other, value in self.fields if other == name.encode()]
-
 
 class BrokenUpload(Exception):
     """It is not well-formed, or ends too early."""
