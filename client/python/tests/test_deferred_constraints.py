@@ -133,26 +133,6 @@ def renamed(*functions):
             rename(f"{name}_gone", name)
 
 
-def as_in_version_1_3():
-    return renamed("idempotency_has_deferrable", "idempotency_check_statement")
-
-
-def test_older_database_works_without_deferrable_constraints(database, service):
-    service.handle(lambda context: context.write("order"))
-    with as_in_version_1_3():
-        assert (service.post().status, effects()) == (201, ["order"])
-
-
-@pytest.mark.parametrize("kind, keyed", [("django", True), ("flask", True), ("flask", False)])
-def test_older_database_with_such_a_constraint_needs_an_update(database, service, keyed, caplog):
-    sql(ORDERS.format(DEFERRED))
-    service.handle(write_around_violation)
-    with as_in_version_1_3():
-        assert (service.post(keyed).status, effects()) == (500, [])
-    assert "older than this package" in caplog.text
-    assert (service.post(keyed).status, effects()) == (201, ["before", "later"])
-
-
 @pytest.mark.parametrize("database", ["extension"], indirect=True)
 def test_check_that_cannot_run_is_not_taken_for_a_violation(database, service):
     sql(ORDERS.format(DEFERRED))

@@ -154,7 +154,7 @@ def test_django_refused_jobs_do_not_run():
     effects()
 
 
-def test_older_functions_are_an_error_that_says_what_to_do():
+def test_missing_function_is_an_error_that_says_what_to_do():
     sql("ALTER FUNCTION idempotency_open RENAME TO renamed")
     try:
         post("order", new_key())

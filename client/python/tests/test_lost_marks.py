@@ -240,29 +240,3 @@ def test_lost_commit_of_a_live_stream_is_an_open_case(service: Any) -> None:
     with losing_marks():
         service.post(key)
     assert code_of(service.post(key)) == UNKNOWN
-
-
-def test_older_database_gets_the_whole_response_without_the_new_members(
-    service: Any, monkeypatch: Any, caplog: Any
-) -> None:
-    """With other names, today's functions refuse those members as the ones of version 1.6 do."""
-    renamed = "regexp_replace(CAST(:response AS text), 'marked|single_commit', 'unknown', 'g')"
-    monkeypatch.setattr(store, "CLOSE", store.CLOSE.replace("CAST(:response AS text)", renamed))
-    service.handle(lambda context: context.write("order") or Response(201, text='{"total": 1}'))
-    key = new_key()
-    first, retry = service.post(key), service.post(key)
-    assert (first.status, retry.is_replay, retry.text) == (201, True, first.text)
-    assert ("total" in retry.text, caplog.records) == (True, [])
-
-
-def test_older_database_is_not_told_of_the_mark() -> None:
-    """It would refuse the statement, and log it with the response."""
-    told = []
-
-    class Store(store.Store):
-        def close(self, query: Any, claim: str, facts: store.Facts, *rest: Any) -> Any:
-            told.append(facts.members)
-
-    facts = store.Facts({"status": 201, "marked": True, "single_commit": True}, None)
-    Store("").close_attempt(None, '{"attempt": "a"}', facts)
-    assert told == [{"status": 201}]

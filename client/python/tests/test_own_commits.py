@@ -245,15 +245,3 @@ def test_concurrent_retries_have_one_effect(service):
     with concurrent.futures.ThreadPoolExecutor(6) as clients:
         responses = list(clients.map(service.post, [new_key()] * 6))
     assert ({one.status for one in responses}, effects()) == ({201}, ["order"])
-
-
-def test_database_before_own_commits_gets_the_command(service, kind, caplog, monkeypatch):
-    monkeypatch.setattr("pg_idempotency.django._stores", {})
-    service.handle(lambda context: None)
-    sql("ALTER FUNCTION idempotency_mark RENAME TO renamed")
-    try:
-        assert (service.post().status, service.runs, stored_keys()) == (500, 0, 0)
-    finally:
-        sql("ALTER FUNCTION renamed RENAME TO idempotency_mark")
-    assert ("manage.py migrate" if kind == "django" else "pg_idempotency.install(") in caplog.text
-    assert service.post().status == 201

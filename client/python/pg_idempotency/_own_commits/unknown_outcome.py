@@ -40,8 +40,6 @@ def is_unknown(told: Facts, reply: Reply) -> bool:
         return True
     if not has_failed(told) or members.get("temporary"):
         return False
-    if reply.next == "stored":  # 1.7 stores a 408
-        return False
     return reply.next == "send" or bool(members.get("marked") and not members.get("single_commit"))
 
 

@@ -68,14 +68,14 @@ class Waiting:
             _slow_wait.end(in_vain=last is not None and last.problem_code == IN_PROGRESS)
 
     def _may_wait_for_young_attempt(self, opened: Reply) -> bool:
-        age = _seconds_in(opened, "running_ms")  # since version 1.7
+        age = _seconds_in(opened, "running_ms")
         if self._takes_thread and age is not None and age > process_age.seconds():
             self._log.warn(NOT_WAITING)
             return False
         return True
 
     def _may_wait_for_slow_attempt(self, opened: Reply) -> bool:
-        age = _seconds_in(opened, "age_ms")  # since version 1.8, and only in the first minute
+        age = _seconds_in(opened, "age_ms")  # only in the first minute
         if age is None:
             return False
         if not self._takes_thread:

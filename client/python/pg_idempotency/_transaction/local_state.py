@@ -13,13 +13,14 @@ from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency._transaction.savepoints import Work
 from pg_idempotency.failure import sqlstate_of
-from pg_idempotency.store import IS_DEFERRABLE, Checks
+from pg_idempotency.store import Checks
 
-CONSTRAINTS = f"""
+# The SQL-only installation has a constraint of its own, which would find the open key.
+CONSTRAINTS = """
 SELECT pg_catalog.concat(CAST(connamespace AS pg_catalog.regnamespace), '.',
     pg_catalog.quote_ident(conname))
 FROM pg_catalog.pg_constraint
-WHERE {IS_DEFERRABLE}
+WHERE condeferrable AND conname <> 'idempotency_check_completed'
   AND NOT pg_catalog.pg_is_other_temp_schema(connamespace)
   AND pg_catalog.has_schema_privilege(connamespace, 'USAGE')"""
 CHECK_IS_UNUSABLE = ("42501", "42883", "3F000")
