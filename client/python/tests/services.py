@@ -63,12 +63,17 @@ class Context:
         self.execute(insert(name))
 
 
+def new_path():
+    """It has no digit, because the log would then take it for an id."""
+    return "/orders-" + str(next(numbers)).translate(str.maketrans("0123456789", "abcdefghij"))
+
+
 class Service:
     """Each service has its own route, because warnings come once per route."""
 
     def __init__(self, principal=lambda request: "someone", path=None):
         self.principal = principal
-        self.path = f"/orders{next(numbers)}" if path is None else path
+        self.path = new_path() if path is None else path
         self.runs = 0
 
     def handle(self, handler):

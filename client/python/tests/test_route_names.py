@@ -15,7 +15,7 @@ from test_warnings import warnings_in
 
 import pg_idempotency.fastapi
 import pg_idempotency.log
-from pg_idempotency._exchange.route_name import RouteName
+from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
 
 Start = Callable[..., Any]
@@ -57,6 +57,23 @@ def test_blueprint_of_flask(
     blueprint.post(rule)(lambda **_: {})
     service.app.register_blueprint(blueprint, url_prefix="/api")
     expect_name(service, [f"/api{path}" for path in paths], f"/api{name}", caplog)
+
+
+@pytest.mark.parametrize(
+    "segment, shown",
+    [
+        ("17", "*"),
+        ("enable-2fa", "*"),
+        ("x" * 20, "*"),
+        ("x" * 19, "x" * 19),
+        ("a b*", "a%20b%2A"),
+    ],
+)
+def test_path_without_a_template_has_a_star_for_each_id(segment: str, shown: str) -> None:
+    path = f"/users/{segment}/edit"
+    name = str(RouteName("POST", template_of(path, {}), path))
+    assert name == f"POST /users/{shown}/edit"
+    assert Routes({name: {"exclude": True}}).rules_for("POST", path.encode()).exclude
 
 
 def serve_every_path(start: Start, kind: str, monkeypatch: Any) -> Any:

@@ -17,7 +17,7 @@ TAKES_SLASHES = re.compile(r"<path:|:path\}|(?<!\\)\.[*+]")
 GROUP = re.compile(rf"\((?:\?P<(\w+)>)?(?:{ESCAPE}|{CLASS}|[^()]|\([^()]*\))*\)")
 ANCHOR = re.compile(r"\A\^|(\$|\\Z)\Z")
 RESERVED = re.compile(r"[\s?#*%]")
-LOOKS_LIKE_ID = re.compile(r"[0-9]+|(?=.*[0-9])[\w-]{16,}")
+ID = re.compile(r"[0-9]|.{20}", re.DOTALL)  # the rule of docs/packages.md for a segment
 # A catch-all route cannot tell us where a path has a token, so the log shows only words.
 BETWEEN_WORDS = re.compile(r"[-_.]")
 VERSION = re.compile(r"v[0-9]{1,2}")
@@ -70,13 +70,16 @@ class RouteName:
 
 
 def template_of(path: str, parameters: Mapping[str, object]) -> str:
-    """For a path whose route we cannot see. With its ids, each request would get a line."""
+    """For a path whose template we cannot see. With its ids, each request would get a line.
+
+    The parameters are those that the framework has found in the path.
+    """
     names = {str(value): f"{{{name}}}" for name, value in parameters.items()}
     for value in names:
         if "/" in value and path.endswith(value):
             path = path[: -len(value)] + "{rest:path}"
     return "/".join(
-        names.get(segment, "*" if LOOKS_LIKE_ID.fullmatch(segment) else segment)
+        names.get(segment, "*" if ID.search(segment) else segment)
         for segment in path.split("/")
         if segment
     )
