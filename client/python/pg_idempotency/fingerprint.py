@@ -68,7 +68,7 @@ class Request:
     content_type: str = ""
     body: Body | None = Body(b"")  # None if only the parsed form is left
     form: ParsedForm | None = None  # for each upload, and in place of a body
-    older_path: str | None = None  # if older versions saw another one
+    older_path: str | None = None  # for older_fingerprints(), if those cover another path
     content_encoding: str = ""
     limits: Limits = Limits()
 
@@ -122,9 +122,9 @@ def _canonical(body: Body, limits: Limits, ignored: Sequence[Sequence[str]] = ()
 
 
 def older_fingerprints(request: Request) -> list[str]:
-    """The fingerprints that versions 1.2 and 1.0 made, if they can differ from today's.
+    """The fingerprints of the stored formats 1 and 2, if they can differ from today's.
 
-    Both took the bytes of a form. Version 1.2 took a JSON array of the parts for an upload.
+    Both cover the bytes of a form. Format 2 covers a JSON array of the parts for an upload.
     """
     path = request.older_path or request.path
     has_parts = "form" in request.content_type.lower() or boundary_of(request.content_type)

@@ -138,7 +138,7 @@ def keys_beyond_limits(content_type: str, content: bytes, limits: Limits) -> lis
 def parts_of(
     texts: Iterable[tuple[str, str]], files: Iterable[tuple[str, str | None, str | None, BinaryIO]]
 ) -> bytes:
-    """Returns the bytes that replace a form's body in the fingerprint of version 1.2.
+    """Returns the bytes that replace a form's body in the fingerprint of format 2.
 
     The result is empty for a form without parts. Each file is a tuple of field name, file name,
     media type and content. Afterwards each content is rewound to its start.

@@ -336,7 +336,7 @@ def test_body_that_cannot_be_decoded_counts_as_it_was_sent(service, monkeypatch,
     assert stored_fingerprints() == [sha256_of(service, body)]
 
 
-def test_key_of_a_compressed_body_from_version_1_3_is_replayed(service):
+def test_key_of_a_compressed_body_in_format_3_is_replayed(service):
     service.handle(lambda context: None)
     key, body = new_key(), gzip.compress(b"{}")
     post_encoded(service, key, body)

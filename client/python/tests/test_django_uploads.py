@@ -116,7 +116,7 @@ def test_upload_that_django_cannot_parse_is_left_to_the_view(start: Start, size:
 
 
 def test_long_upload_counts_as_django_has_parsed_it(start: Start) -> None:
-    """Version 1.5 knows only that fingerprint, and has to replay our keys during an update."""
+    """Stored keys have that fingerprint."""
     service, content = start("django"), b"x" * LONG
     service.add_route(lambda context: None, csrf_exempt)
     service.post(True, upload(content, name="a&amp;b.pdf"), MULTIPART)

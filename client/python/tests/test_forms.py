@@ -89,8 +89,6 @@ def test_field_of_an_upload_that_is_left_to_the_view_gets_a_warning(service, key
     [("fastapi", "POST"), ("fastapi-async", "PUT"), ("django", "PUT"), ("django", "PATCH")],
 )
 class TestOwnFieldOfTheSameName:
-    """Version 1.2 left these forms alone."""
-
     @pytest.mark.parametrize(
         "value", ["order-17", "9f1c0e52-3b7a-4c1d-8e2f-5a6b7c8d9e0f"], ids=["text", "UUIDv4"]
     )

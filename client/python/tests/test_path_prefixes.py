@@ -106,7 +106,7 @@ def test_log_names_a_mounted_route_as_a_rule_would(start: Start, caplog: Any) ->
     assert "POST /auth/token got an Idempotency-Key" in caplog.text
 
 
-def test_action_of_a_mounted_route_stays_that_of_older_keys(start: Start) -> None:
+def test_action_of_a_mounted_route_stays_that_of_stored_keys(start: Start) -> None:
     service, events = start("fastapi"), []
     serve_login(service, principal=lambda request: "someone")
     observers.append(events.append)

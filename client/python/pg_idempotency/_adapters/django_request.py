@@ -246,9 +246,9 @@ def _has_parsed_form(request: HttpRequest) -> bool:
 
 
 def _counts_as_parsed(request: HttpRequest) -> bool:
-    """Version 1.5 has only the parts of an upload that is too long for request.body.
+    """Stored keys cover only the parts of an upload that is too long for request.body.
 
-    Django cleans up the names of files, so the bytes could give our keys another fingerprint.
+    Django cleans up the names of files, so the bytes could give a retry another fingerprint.
     """
     is_encoded = "Content-Encoding" in request.headers  # Django's parser finds no parts in it
     return _exceeds_limit_of_django(_length_of(request) or 0) and not is_encoded

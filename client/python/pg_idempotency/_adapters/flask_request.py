@@ -110,7 +110,7 @@ def parsed(body: Body) -> Iterator[flask.Request]:
 def described(source: flask.Request, body: Body, has_header: bool, limits: Limits) -> Request:
     """Returns the request for the fingerprint. If somebody has read a form, its bytes are gone."""
     is_gone = body.size == 0 and bool(source.form or source.files)
-    # Version 1.3 had only the parts of a long form with the hidden field, and must replay our keys.
+    # Stored keys cover only the parts of a long form with the hidden field, and not its bytes.
     is_long_form = source.mimetype in TYPES and (source.content_length or 0) >= forms.START
     is_gone |= is_long_form and not has_header
     form = None

@@ -1,6 +1,6 @@
 """Warns if the options atomic or transaction_without_key are left at their default.
 
-That default, True, can harm an application, but released programs rely on it.
+That default, True, can harm an application.
 """
 
 from __future__ import annotations

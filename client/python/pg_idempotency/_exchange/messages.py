@@ -100,7 +100,7 @@ class KeyedRequest:
         headers: Mapping[str, str],
         allows_own_field: bool = False,
     ) -> KeyedRequest:
-        """allows_own_field is for requests in which version 1.2 did not look for the field."""
+        """With allows_own_field, the form's idempotency_key may belong to the application."""
         current, older = fingerprints_of(request, rules.ignored_fields)
         return cls(
             user=user,

@@ -1,4 +1,4 @@
-"""Keys that version 1.2 stored with Flask.
+"""Keys in format 2, which a service in Flask has stored.
 
 Each framework replays them, and finishes their steps.
 """
@@ -21,7 +21,7 @@ def key(number):
 
 @pytest.fixture
 def service(start, kind):
-    """A service with the paths and the stored keys of the old service."""
+    """A service with the paths and the stored keys of tests/formats/2."""
     principal = principal_id("flask")
     sql("INSERT INTO principals VALUES (%s) ON CONFLICT DO NOTHING", principal)
     for row in re.findall(f"^{principal}\t.*", ROWS.read_text(), re.MULTILINE):
