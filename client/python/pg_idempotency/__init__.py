@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any, Callable, NamedTuple, TypeVar
 
-from pg_idempotency.context import Idempotency, current
-from pg_idempotency.installation import install
+from pg_idempotency._base.context import Idempotency, current
+from pg_idempotency._base.installation import install
 
 __all__ = ["Event", "Handler", "Idempotency", "current", "in_steps", "install", "observers"]
 __version__ = "2.0.0"

@@ -14,7 +14,7 @@ from django.conf import settings
 from django.db import connections, router
 from django.db.models.signals import pre_migrate
 
-from pg_idempotency.installation import SCHEMA, script, showing_warnings
+from pg_idempotency._base.installation import SCHEMA, script, showing_warnings
 
 
 class IdempotencyConfig(AppConfig):  # type: ignore[misc]

@@ -12,7 +12,7 @@ from ninja import NinjaAPI
 from ninja.errors import HttpError
 from ninja.security import HttpBearer
 
-from pg_idempotency.keys import principal_id
+from pg_idempotency._base.keys import principal_id
 
 results = {}  # of the authentication, by token
 

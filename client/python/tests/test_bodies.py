@@ -23,7 +23,7 @@ from sqlalchemy.util import await_only
 from starlette.responses import StreamingResponse
 
 from pg_idempotency._fingerprint import bodies
-from pg_idempotency.fingerprint import Request, fingerprint
+from pg_idempotency._fingerprint.fingerprint import Request, fingerprint
 
 MB = 2**20
 BINARY = "application/octet-stream"

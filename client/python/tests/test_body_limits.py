@@ -11,13 +11,17 @@ from database import new_key
 from django.test import override_settings
 from services import JSON, Middleware
 
-from pg_idempotency import forms
-from pg_idempotency._fingerprint import bodies
+from pg_idempotency._fingerprint import bodies, forms
 from pg_idempotency._fingerprint.bodies import URLENCODED, Body, TooLarge
 from pg_idempotency._fingerprint.canonical_json import canonical, canonical_rows
+from pg_idempotency._fingerprint.fingerprint import (
+    ParsedForm,
+    Request,
+    fingerprint,
+    fingerprints_of,
+)
 from pg_idempotency._fingerprint.form_parts import read_form, without_boundary
 from pg_idempotency._fingerprint.limits import Limits
-from pg_idempotency.fingerprint import ParsedForm, Request, fingerprint, fingerprints_of
 
 MB = 10**6
 EMOJI = "\U0001f600".encode()

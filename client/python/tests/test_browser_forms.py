@@ -28,8 +28,8 @@ from flask.typing import ResponseReturnValue
 from sqlalchemy import create_engine, text
 
 import pg_idempotency.flask
+from pg_idempotency._base.keys import principal_id
 from pg_idempotency import forms
-from pg_idempotency.keys import principal_id
 
 PAGE = '<form method="post"><input name="sku">{{ FIELD }}{{ FIELD }}</form>'
 FIELD, MISSING = "idempotency_key", "missing"

@@ -12,8 +12,8 @@ from django.test import Client, RequestFactory, override_settings
 from django.urls import clear_url_caches, path
 
 from pg_idempotency import in_steps
+from pg_idempotency._base.keys import principal_id
 from pg_idempotency.django import idempotent
-from pg_idempotency.keys import principal_id
 
 OURS = "pg_idempotency.django.IdempotencyMiddleware"
 keyed = idempotent(principal=lambda request: request.project.id)

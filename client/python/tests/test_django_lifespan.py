@@ -6,8 +6,8 @@ import threading
 
 import pytest
 
-from pg_idempotency._adapters.hang_ups import Message, Receive, Scope, Send, watch_clients
 from pg_idempotency._exchange.runner import Runner
+from pg_idempotency._servers.hang_ups import Message, Receive, Scope, Send, watch_clients
 
 
 def run_lifespan(events: list[str], shutdown: threading.Event, adds_lifespan: bool) -> None:

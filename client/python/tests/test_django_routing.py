@@ -10,7 +10,7 @@ from django.test import override_settings
 from django.urls.resolvers import RoutePattern
 
 import pg_idempotency
-from pg_idempotency.exchange import Exchange
+from pg_idempotency._exchange.exchange import Exchange
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from django.http import HttpRequest
 from django.views.decorators.csrf import csrf_exempt
 from services import Response
 
-from pg_idempotency.fingerprint import ParsedForm, Request, fingerprint
+from pg_idempotency._fingerprint.fingerprint import ParsedForm, Request, fingerprint
 
 Start = Callable[..., Any]
 MULTIPART = "multipart/form-data; boundary=b"

@@ -201,7 +201,7 @@ def test_key_that_the_background_cannot_close_is_unknown(
 
     for name in "CLOSE_SECONDS", "BACKGROUND_SECONDS":
         monkeypatch.setattr(f"pg_idempotency._own_commits.exchange.{name}", 0)
-    monkeypatch.setattr("pg_idempotency.store.Store.close", refuse_connection)
+    monkeypatch.setattr("pg_idempotency._store.store.Store.close", refuse_connection)
     service = start(kind, atomic=False)
     service.handle(lambda context: context.write("order"))
     assert service.post().status == 201

@@ -4,7 +4,7 @@ import pytest
 import sqlalchemy.exc
 from django.db import InterfaceError
 
-from pg_idempotency.failure import looks_lost
+from pg_idempotency._base.failure import looks_lost
 
 
 @pytest.fixture(autouse=True)

@@ -13,7 +13,7 @@ from fastapi.responses import JSONResponse
 from fastapi.routing import APIRoute
 
 import pg_idempotency.fastapi
-from pg_idempotency.keys import principal_id
+from pg_idempotency._base.keys import principal_id
 
 ADA, BOB = {"Token": "ada"}, {"Token": "bob"}
 

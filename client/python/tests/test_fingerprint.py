@@ -12,7 +12,7 @@ import pytest
 from pg_idempotency._fingerprint import bodies
 from pg_idempotency._fingerprint.bodies import Body
 from pg_idempotency._fingerprint.canonical_json import canonical
-from pg_idempotency.fingerprint import Request, covered_body, fingerprint
+from pg_idempotency._fingerprint.fingerprint import Request, covered_body, fingerprint
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 TOOL = ROOT / os.environ.get("BUILD", "build") / "idempotency-fingerprint"

@@ -8,8 +8,8 @@ import re
 import pytest
 from database import effects, sql
 
-from pg_idempotency.forms import FIELD
-from pg_idempotency.keys import principal_id
+from pg_idempotency._base.keys import principal_id
+from pg_idempotency._fingerprint.forms import FIELD
 
 ROWS = pathlib.Path(__file__).resolve().parents[3] / "tests/formats/2/rows.sql"
 FORM = "application/x-www-form-urlencoded"

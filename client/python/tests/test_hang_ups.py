@@ -17,7 +17,7 @@ from services import PATIENCE, Response
 from sqlalchemy import text
 from sqlalchemy.util import await_only
 
-from pg_idempotency.failure import Doomed
+from pg_idempotency._base.failure import Doomed
 from pg_idempotency._transaction.scheduler import running_task
 
 ASGI = ["django", "fastapi", "fastapi-async"]

@@ -1,5 +1,5 @@
 """Warnings, and texts from clients in the log."""
-import pg_idempotency.log
+import pg_idempotency._base.log
 
 
 def lines_of(caplog):
@@ -26,8 +26,8 @@ def test_step_name_and_correlation_id_cannot_begin_a_line(service, caplog):
 
 
 def test_warnings_for_invented_methods_do_not_fill_the_memory(start, monkeypatch, caplog):
-    monkeypatch.setattr(pg_idempotency.log, "WARNINGS_MAX", 3)
-    monkeypatch.setattr(pg_idempotency.log, "_warned", {})
+    monkeypatch.setattr(pg_idempotency._base.log, "WARNINGS_MAX", 3)
+    monkeypatch.setattr(pg_idempotency._base.log, "_warned", {})
     service = start("django", principal=None)
     service.handle(lambda context: None)
     for method in "A", "B", "C", "D", "A":

@@ -19,9 +19,9 @@ from test_warnings import warnings_in
 from ways import autocommit_of, transaction_of
 
 import pg_idempotency
-from pg_idempotency import store
+from pg_idempotency._base.failure import sqlstate_of
 from pg_idempotency._own_commits import exchange as own_commits
-from pg_idempotency.failure import sqlstate_of
+from pg_idempotency._store import store
 
 Start = Callable[..., Any]
 FREE = (409, "request_in_progress")

@@ -15,9 +15,9 @@ from services import PATIENCE, Response
 from ways import autocommit_of, transaction_of
 
 import pg_idempotency
+from pg_idempotency._base.failure import sqlstate_of
 from pg_idempotency._exchange import messages
-from pg_idempotency.failure import sqlstate_of
-from pg_idempotency.forms import idempotency_field
+from pg_idempotency._fingerprint.forms import idempotency_field
 
 FORM = "application/x-www-form-urlencoded"
 TABLES = """

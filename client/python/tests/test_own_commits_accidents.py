@@ -20,11 +20,11 @@ from services import PATIENCE, Response
 from test_hang_ups import ASGI, Visit, assert_one_charge_and_a_replay
 from ways import transaction_of
 
-from pg_idempotency import exchange
+from pg_idempotency._base.failure import sqlstate_of
+from pg_idempotency._exchange import exchange
 from pg_idempotency._own_commits import exchange as own_commits
 from pg_idempotency._own_commits.connections import Connections
-from pg_idempotency.failure import sqlstate_of
-from pg_idempotency.store import Store
+from pg_idempotency._store.store import Store
 
 WITH_THREADS = ["django", "flask", "fastapi"]
 STATES = "SELECT CAST(state AS text) FROM idempotency_keys"

@@ -13,7 +13,7 @@ from django.urls import path
 from rest_framework import authentication, decorators, exceptions, parsers, views, viewsets
 from rest_framework.response import Response
 
-from pg_idempotency.keys import principal_id
+from pg_idempotency._base.keys import principal_id
 
 
 def user_named(name):

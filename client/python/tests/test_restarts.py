@@ -12,7 +12,7 @@ from own_commits import Pause, code_of, configured
 from test_own_commits_accidents import several_processes  # noqa: F401
 
 from pg_idempotency._own_commits import process_age
-from pg_idempotency.store import Store
+from pg_idempotency._store.store import Store
 
 
 @pytest.mark.usefixtures("several_processes")
@@ -29,7 +29,7 @@ def test_only_an_older_process_waits_for_an_attempt(
         return replies[-1]
 
     monkeypatch.setattr("pg_idempotency.django._stores", {})
-    monkeypatch.setattr("pg_idempotency.log._warned", {})
+    monkeypatch.setattr("pg_idempotency._base.log._warned", {})
     with configured("wait_timeout", "2 minutes"):
         service = start(kind, atomic=False)
         service.handle(lambda context: pause() or context.mark_effect())

@@ -14,7 +14,7 @@ from rest_framework import routers, viewsets
 from test_warnings import warnings_in
 
 import pg_idempotency.fastapi
-import pg_idempotency.log
+import pg_idempotency._base.log
 from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
 
@@ -23,7 +23,7 @@ Start = Callable[..., Any]
 
 @pytest.fixture(autouse=True)
 def nothing_logged_yet(monkeypatch: Any) -> None:
-    monkeypatch.setattr(pg_idempotency.log, "_warned", {})
+    monkeypatch.setattr(pg_idempotency._base.log, "_warned", {})
 
 
 def nobody(request: object) -> None:
@@ -109,10 +109,10 @@ def test_each_page_of_a_catch_all_route_gets_one_line(
 def test_invented_pages_fill_neither_the_log_nor_the_memory(
     start: Start, kind: str, own_urls: None, monkeypatch: Any, caplog: Any
 ) -> None:
-    monkeypatch.setattr(pg_idempotency.log, "PAGES_MAX", 3)
+    monkeypatch.setattr(pg_idempotency._base.log, "PAGES_MAX", 3)
     service = serve_every_path(start, kind, monkeypatch)
     names = names_after(service, ["long/" * 1000, *"abcdefabcdef"], caplog)
-    assert (len(names), max(map(len, pg_idempotency.log._warned.values()))) == (3, 3)
+    assert (len(names), max(map(len, pg_idempotency._base.log._warned.values()))) == (3, 3)
     assert len(names[0]) < 300
 
 

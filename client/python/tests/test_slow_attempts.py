@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from pg_idempotency._own_commits import process_age, unknown_outcome, waiting
-from pg_idempotency.store import Facts, Reply
+from pg_idempotency._store.store import Facts, Reply
 
 REPLAY = Reply("send", 201, {"Idempotent-Replay": "true"}, b"{}")
 

@@ -14,7 +14,7 @@ from test_warnings import warnings_in
 import pg_idempotency.django
 import pg_idempotency.fastapi
 import pg_idempotency.flask
-import pg_idempotency.log
+import pg_idempotency._base.log
 
 WAYS = ["django", "flask", "protect", "route class"]
 ONE_ATOMIC_ROUTE = {"POST /orders": {"atomic": True}}
@@ -23,7 +23,7 @@ ONE_ATOMIC_ROUTE = {"POST /orders": {"atomic": True}}
 @pytest.fixture(autouse=True)
 def no_warnings_of_the_start(monkeypatch):
     """Replaces the fixture that hides them."""
-    monkeypatch.setattr(pg_idempotency.log, "_warned", {})
+    monkeypatch.setattr(pg_idempotency._base.log, "_warned", {})
 
 
 def install(way, is_async=True, **options):

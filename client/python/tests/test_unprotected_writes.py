@@ -28,7 +28,7 @@ from werkzeug.test import EnvironBuilder
 import pg_idempotency.django
 import pg_idempotency.fastapi
 import pg_idempotency.flask
-import pg_idempotency.log
+import pg_idempotency._base.log
 
 Start = Callable[..., Any]
 LATE, VISITOR, NEVER_MET, PARTIAL = "only after", "returned None", "never met", "only a part"
@@ -38,7 +38,7 @@ ADA = {"Token": "ada"}
 
 @pytest.fixture(autouse=True)
 def nothing_logged_yet(monkeypatch: Any) -> None:
-    monkeypatch.setattr(pg_idempotency.log, "_warned", {})
+    monkeypatch.setattr(pg_idempotency._base.log, "_warned", {})
 
 
 def kinds_in(caplog: Any) -> list[str]:

@@ -5,15 +5,16 @@ import pathlib
 import pytest
 from starlette.datastructures import Headers
 
-from pg_idempotency import forms, keys
+from pg_idempotency._base import keys
+from pg_idempotency._base.log import RequestLog, printable
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Route, as_page, problem
 from pg_idempotency._exchange.messages import request_members, response_facts
 from pg_idempotency._exchange.routes import Rules
+from pg_idempotency._fingerprint import forms
+from pg_idempotency._fingerprint.fingerprint import Request
 from pg_idempotency._own_commits.exchange import TEMPORARY_SQLSTATE
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency._transaction.advisory_locks import AdvisoryLocks
-from pg_idempotency.fingerprint import Request
-from pg_idempotency.log import RequestLog, printable
 
 VECTORS = pathlib.Path(__file__).resolve().parents[3] / "tests/vectors"
 LOG = RequestLog("POST /orders", "a correlation id")

@@ -16,7 +16,7 @@ from ways import transaction_of
 
 import pg_idempotency
 from pg_idempotency._own_commits.exchange import TEMPORARY_SQLSTATE
-from pg_idempotency.transaction import Transaction
+from pg_idempotency._transaction.transaction import Transaction
 
 
 def warnings_in(caplog):

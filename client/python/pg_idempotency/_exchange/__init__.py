@@ -1,1 +1,1 @@
-"""The private helpers of exchange.py and steps.py. They know no driver and no web framework."""
+"""Claims the key, runs the handler and stores its response. It knows no driver and no framework."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import enum
 
-from pg_idempotency.log import warn_once
+from pg_idempotency._base.log import warn_once
 
 ATOMIC_BY_DEFAULT = (
     "runs each request with a key in one transaction. That can harm code which was not written for "

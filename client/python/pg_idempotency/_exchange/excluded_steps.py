@@ -10,13 +10,13 @@ import contextvars
 import json
 from typing import Awaitable, Callable, Generic
 
+from pg_idempotency._base.failure import DatabaseFailure, Doomed
+from pg_idempotency._base.log import RequestLog
 from pg_idempotency._exchange.handler import LOST_SESSION, Handling
 from pg_idempotency._exchange.hooks import Hooks
 from pg_idempotency._exchange.keyed_transaction import run_in
 from pg_idempotency._exchange.messages import R
 from pg_idempotency._exchange.runner import Runner
-from pg_idempotency.failure import DatabaseFailure, Doomed
-from pg_idempotency.log import RequestLog
 
 Work = Callable[[], Awaitable[str]]  # returns the result of a step in JSON
 

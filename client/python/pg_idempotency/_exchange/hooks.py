@@ -7,9 +7,9 @@ import functools
 import threading
 from typing import Callable, Iterator, Sequence
 
+from pg_idempotency._base.log import RequestLog
 from pg_idempotency._exchange.runner import Runner
-from pg_idempotency.log import RequestLog
-from pg_idempotency.transaction import Hook
+from pg_idempotency._transaction.transaction import Hook
 
 
 class Hooks:

@@ -9,13 +9,13 @@ import re
 import time
 from typing import Any, Callable, Generic, Iterable, Mapping, NoReturn, Protocol, Sequence, TypeVar
 
-from pg_idempotency import forms
+from pg_idempotency._base.keys import UUID, Guest
 from pg_idempotency._exchange.route_name import RouteName
 from pg_idempotency._exchange.routes import KeyFormat, Rules
+from pg_idempotency._fingerprint import forms
+from pg_idempotency._fingerprint.fingerprint import Request, fingerprints_of
 from pg_idempotency._fingerprint.partial_body import is_partial
-from pg_idempotency.fingerprint import Request, fingerprints_of
-from pg_idempotency.keys import UUID, Guest
-from pg_idempotency.store import HOLDS_BACK_OLDER, Facts, Members, Reply
+from pg_idempotency._store.store import HOLDS_BACK_OLDER, Facts, Members, Reply
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 PROBLEM = "application/problem+json"

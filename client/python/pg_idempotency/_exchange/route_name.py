@@ -7,8 +7,8 @@ import itertools
 import re
 from typing import Iterator, Mapping
 
+from pg_idempotency._base.log import warn_once
 from pg_idempotency._exchange.routes import INNER_PLACEHOLDER, Pattern
-from pg_idempotency.log import warn_once
 
 # The parts of a template, which can be a regular expression. Only a bare slash ends a segment.
 ESCAPE, CLASS, PARAMETER = r"\\.", r"\[(?:\\.|[^]\\])*\]", r"<[^<>]*>|\{[^{}]*\}"

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Callable
 
-from pg_idempotency.keys import identifies, is_empty
-from pg_idempotency.log import RequestLog
+from pg_idempotency._base.keys import identifies, is_empty
+from pg_idempotency._base.log import RequestLog
 
 LATE_USER = (
     "got an Idempotency-Key, which had no effect, because its user was known only after the "

@@ -1,1 +1,1 @@
-"""The private helpers of fingerprint.py and forms.py, which keep and read a request's body."""
+"""Keeps and reads the body of a request, for its fingerprint and for the key of a form."""

@@ -6,7 +6,7 @@ import io
 from typing import BinaryIO
 
 from pg_idempotency._fingerprint.bodies import MULTIPART, boundary_of, media_type_of
-from pg_idempotency.fingerprint import ParsedForm, Request
+from pg_idempotency._fingerprint.fingerprint import ParsedForm, Request
 
 # Generous sizes in bytes for what a parser drops of an upload.
 HEADERS_OF_PART = 512

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from pg_idempotency.log import RequestLog, quoted
-from pg_idempotency.store import Facts, Members, Reply
+from pg_idempotency._base.log import RequestLog, quoted
+from pg_idempotency._store.store import Facts, Members, Reply
 
 CODE = "outcome_unknown"
 LOST_KEY = "lost_key"

@@ -11,9 +11,9 @@ import math
 import threading
 import time
 
+from pg_idempotency._base.log import RequestLog
 from pg_idempotency._own_commits import process_age
-from pg_idempotency.log import RequestLog
-from pg_idempotency.store import Reply
+from pg_idempotency._store.store import Reply
 
 IN_PROGRESS = "request_in_progress"
 NOT_WAITING = (

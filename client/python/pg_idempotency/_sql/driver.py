@@ -12,11 +12,11 @@ import re
 import sys
 from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence, cast
 
+from pg_idempotency._base.failure import looks_lost, message_of, note_missed_deadline, sqlstate_of
+from pg_idempotency._base.log import logger, printable
 from pg_idempotency._sql.deadlines import AsyncpgDeadline, LibpqDeadline, Timeout
 from pg_idempotency._sql.deadlines import command_timeout_of, shut_down_socket
 from pg_idempotency._sql.sql_text import Text, text_of
-from pg_idempotency.failure import looks_lost, message_of, note_missed_deadline, sqlstate_of
-from pg_idempotency.log import logger, printable
 
 # Runs a statement without parameters on the connection of the request, and returns its rows.
 Run = Callable[[str], Sequence[Sequence[Any]]]

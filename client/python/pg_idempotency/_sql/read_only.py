@@ -7,7 +7,7 @@ import math
 import threading
 import time
 
-from pg_idempotency.log import logger
+from pg_idempotency._base.log import logger
 
 READ_ONLY = "25006"
 DISCARDS_PER_SECOND = 5

@@ -1,1 +1,1 @@
-"""The private helpers of transaction.py. They run a handler's transactions on one connection."""
+"""One transaction: runs the handler's own transactions on the connection of its request."""

@@ -9,16 +9,16 @@ from __future__ import annotations
 import contextlib
 from typing import Iterator, NoReturn
 
+from pg_idempotency._base.failure import DatabaseFailure, Doomed, sqlstate_of
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
+from pg_idempotency._store.retry import CONFLICTS
+from pg_idempotency._store.store import Checks
 from pg_idempotency._transaction.advisory_locks import AdvisoryLocks
 from pg_idempotency._transaction.batch import Batch
 from pg_idempotency._transaction.local_state import DeferredConstraints, LocalSettings
 from pg_idempotency._transaction.local_state import with_level_of_request
 from pg_idempotency._transaction.savepoints import Savepoints, Work
-from pg_idempotency.failure import DatabaseFailure, Doomed, sqlstate_of
-from pg_idempotency.retry import CONFLICTS
-from pg_idempotency.store import Checks
 
 # Once a transaction has more than 64 savepoints that have written, PostgreSQL's other sessions slow
 # down. So only this many writes in autocommit mode get a savepoint of their own.

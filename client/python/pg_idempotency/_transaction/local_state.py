@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import re
 
-from pg_idempotency._quoting import literal
+from pg_idempotency._base.failure import sqlstate_of
+from pg_idempotency._base.quoting import literal
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text
+from pg_idempotency._store.store import Checks
 from pg_idempotency._transaction.savepoints import Work
-from pg_idempotency.failure import sqlstate_of
-from pg_idempotency.store import Checks
 
 # The SQL-only installation has a constraint of its own, which would find the open key.
 CONSTRAINTS = """

@@ -5,7 +5,7 @@ The tag needs no context, so it also works in an inclusion tag, whose template h
 
 from django.template import Library
 
-from pg_idempotency.forms import idempotency_field
+from pg_idempotency._fingerprint.forms import idempotency_field
 
 register = Library()
 register.simple_tag(idempotency_field)

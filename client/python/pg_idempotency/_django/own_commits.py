@@ -1,0 +1,336 @@
+"""Watches Django's connections for the writes of a handler with own commits.
+
+That covers all database aliases, in each thread that has the request's context variables.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import threading
+import weakref
+from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence, TypeVar
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
+
+from pg_idempotency._adapters import private
+from pg_idempotency._base.failure import sqlstate_of
+from pg_idempotency._django.lease import Lease
+from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.raw_access import StandIn, mark_for
+from pg_idempotency._own_commits.statements import Call, is_plain_read
+from pg_idempotency._own_commits.watcher import HAS_WRITTEN, Watcher, active_watcher, watched_by
+from pg_idempotency._own_commits.watcher import current_watcher, note_work_after_mark
+from pg_idempotency._own_commits.watcher import rolling_back_after_error
+from pg_idempotency._sql.driver import Driver, LentCursor, lend
+from pg_idempotency._sql.read_only import READ_ONLY
+from pg_idempotency._sql.sql_text import Text
+from pg_idempotency._store.store import Query, Store
+
+# The view has changed the role or the mode of its session.
+SESSION_IS_UNFIT = ("42501", READ_ONLY)
+# A transaction gets its id with its first write, and no such id is a valid UUID. A read-only
+# transaction would not do, because a function can catch the refusal and go on without its write.
+# The function has its older name, because another alias can lead to PostgreSQL 10 to 12.
+FAIL_IF_WRITTEN = (
+    "SELECT pg_catalog.txid_current_if_assigned()::pg_catalog.text::pg_catalog.uuid"
+    " /* pg_idempotency repeats the query if this fails */"
+)
+INVALID_TEXT = "22P02"
+FIND_CITUS = "SELECT 1 WHERE pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NOT NULL"
+BULK_METHODS = ("executemany", "copy_expert", "copy_from", "copy_to")
+# These packages take the connection of the driver, and write on it only where we see that.
+FRAMEWORK = ("django", "psycopg", "psycopg2")
+
+T = TypeVar("T")
+
+_lock = threading.Lock()
+# By the driver's connection, so that a new connection notices a Citus that was added meanwhile.
+_citus_answers: weakref.WeakKeyDictionary[Any, bool] = weakref.WeakKeyDictionary()
+
+
+class DjangoConnections(Connections):
+    def __init__(self, store: Store, lease: Lease) -> None:
+        super().__init__(store)
+        self._lease = lease
+        self._using = lease.using
+        self._has_view_begun = False
+
+    def watch(self) -> None:
+        self._has_view_begun = True
+        with _lock:
+            _watch_all_connections()
+
+    def is_enclosed(self) -> bool:
+        return bool(connections[self._using].in_atomic_block)
+
+    def has_unseen_open_writes(self) -> bool:
+        """Earlier middleware can have begun a transaction. We see no statement after the mark."""
+        opened = (one for one in connections.all() if private.django_native(one) is not None)
+        return any(_has_open_writes(_driver_of(one, self.store)) for one in opened)
+
+    def run_alone(self, function: Callable[[Query], T]) -> T:
+        connection = connections[self._using]
+        if _is_free(connection, self.store):
+            with _borrowing(connection):
+                try:
+                    return _run_on(connection, self.store, function)
+                except Exception as error:
+                    if sqlstate_of(error) not in SESSION_IS_UNFIT:
+                        raise
+                    if sqlstate_of(error) == READ_ONLY and not self._try_leaving(connection):
+                        raise
+        with contextlib.closing(self._second_connection()) as second:
+            try:
+                return _run_on(second, self.store, function)
+            except Exception as error:
+                if sqlstate_of(error) == READ_ONLY:
+                    self.store.discards.try_one()
+                raise
+
+    def release(self) -> None:
+        self._lease.release()
+
+    def end_background_work(self) -> None:
+        connections.close_all()
+
+    def has_keys(self, connection: Any) -> bool:
+        """Whether an alias leads to the database of the keys."""
+        ours, theirs = connections[self._using].settings_dict, connection.settings_dict
+        return all(ours[name] == theirs[name] for name in ("HOST", "PORT", "NAME"))
+
+    def _try_leaving(self, read_only: Any) -> bool:
+        """Returns whether we may open another connection. Discards this one if nobody needs it.
+
+        The view has to keep a session that it or earlier code may have prepared. If a failover has
+        made that session read-only, the application notices with its next write.
+        """
+        if self._has_view_begun or self._lease.is_prepared():
+            return not self.store.discards.are_used_up
+        if not self.store.discards.try_one():
+            return False
+        if (native := private.django_native(read_only)) is not None:
+            native.close()  # or Django's pool would keep it
+        self._lease.discard()
+        return True
+
+    def _second_connection(self) -> Any:
+        """Not from the pool, because all views that have one of its connections may be waiting."""
+        second = connections.create_connection(self._using)
+        options = dict(second.settings_dict["OPTIONS"])
+        options.pop("pool", None)
+        second.settings_dict = {**second.settings_dict, "OPTIONS": options}
+        return second
+
+
+def _driver_of(connection: Any, store: Store) -> Driver:
+    native = private.django_native(connection)
+    return Driver(native, native, connection.vendor == "postgresql", store.database_timeout)
+
+
+def _has_open_writes(driver: Driver) -> bool:
+    if not driver.is_postgresql or driver.is_closed or driver.has_left_transaction:
+        return False
+    try:
+        return bool(driver.rows(HAS_WRITTEN))
+    except Exception:  # the transaction has failed, so it commits nothing
+        return False
+
+
+def _is_free(connection: Any, store: Store) -> bool:
+    """Whether a statement of ours on it would leave the work of the view alone."""
+    if connection.in_atomic_block:
+        return False
+    if private.django_native(connection) is None:
+        return True
+    driver = _driver_of(connection, store)
+    return not driver.is_closed and driver.has_left_transaction
+
+
+def _run_on(connection: Any, store: Store, function: Callable[[Query], T]) -> T:
+    connection.cursor().close()  # Django connects, and checks the health of an old one
+    driver = _driver_of(connection, store)
+
+    def query(sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
+        with connection.wrap_database_errors, driver.in_autocommit_mode():
+            with driver.commit_deadline(store.wait_timeout):
+                return driver.rows_with(sql, values)
+
+    return function(query)
+
+
+@contextlib.contextmanager
+def _borrowing(connection: Any) -> Iterator[None]:
+    """Gives a connection back to Django's pool, if the block has taken it from there."""
+    was_closed = private.django_native(connection) is None
+    try:
+        yield
+    finally:
+        if was_closed and getattr(connection, "pool", None):
+            connection.close()  # without a pool, the view would have to connect again
+
+
+class WatchedCursor(LentCursor):
+    """A cursor of the driver, which Django has made while a watcher was active."""
+
+    _connection: Any  # of Django
+
+    def __getattr__(self, name: str) -> Any:
+        member = super().__getattr__(name)
+        return _native_for_caller(self._connection, member) if name == "connection" else member
+
+    def _execute(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        if method == "execute" and self._has_read(arguments, options):
+            return self._cursor if hasattr(self._cursor, "stream") else None  # psycopg 3 or 2
+        with _statement(self._connection, self._text, self._call_of(method)):
+            return getattr(self._cursor, method)(*arguments, **options)
+
+    def _call_of(self, method: str) -> Call:
+        if getattr(self._cursor, "withhold", False):
+            return Call.HELD_CURSOR
+        return Call.BULK if method in BULK_METHODS else Call.SINGLE
+
+    def _has_read(self, arguments: tuple[Any, ...], options: dict[str, Any]) -> bool:
+        """Runs a plain read without the mark. Returns False if it has to be wrapped."""
+        watcher, cursor = active_watcher(), self._cursor
+        if watcher is None or options or not arguments or not isinstance(arguments[0], str):
+            return False
+        driver = _driver_of(self._connection, watcher.connections.store)
+        if not driver.can_prefix(cursor) or not is_plain_read(self._text):
+            return False
+        try:
+            if _has_citus(driver):  # a worker would commit before our check
+                return False
+            _read_or_fail(driver, cursor, *arguments)
+        except Exception as error:
+            if sqlstate_of(error) == INVALID_TEXT:  # if it is the query's own error, it comes again
+                return False
+            driver.log_if_lost(error)
+            watcher.note_failure(error)
+            raise
+        return True
+
+
+def _read_or_fail(driver: Driver, cursor: Any, query: str, *values: Any) -> None:
+    """If the query writes after all, as through a view, it rolls back with INVALID_TEXT."""
+    if driver.returns_each_result:
+        cursor.execute(f"{query}\n;{FAIL_IF_WRITTEN}", *values)
+        return
+    with rolling_back_after_error(driver):  # psycopg 2 returns only the last result of a text
+        cursor.execute(f"BEGIN;\n{query}", *values)
+        with driver.commit_deadline():
+            driver.for_handler().run([FAIL_IF_WRITTEN, "COMMIT"])
+
+
+def _has_citus(driver: Driver) -> bool:
+    if driver.native not in _citus_answers:
+        _citus_answers[driver.native] = bool(driver.rows(FIND_CITUS))
+    return _citus_answers[driver.native]
+
+
+class DjangoWatch:
+    """The members of private.DjangoWatch. They differ from Django only under a watcher."""
+
+    def cursor(self, connection: Any, cursor: Any) -> Any:
+        if _watcher() is None:
+            note_work_after_mark()  # we will not see the statements of this cursor
+            return cursor
+        is_held = getattr(cursor, "withhold", False)
+        call = Call.HELD_CURSOR if is_held else Call.BULK  # for fetches, copy() and stream()
+        watched = lend(cursor, lambda text: _statement(connection, text, call), WatchedCursor)
+        vars(watched).update(_connection=connection)
+        return watched
+
+    def commit(self, connection: Any, send_commit: Callable[[], object]) -> None:
+        watcher = _watcher()
+        if watcher is None or private.django_native(connection) is None:
+            note_work_after_mark()
+            send_commit()
+            return
+        driver = _driver_of(connection, watcher.connections.store)
+        with connection.wrap_database_errors:
+            watcher.commit(driver, send_commit, _has_keys(watcher, connection))
+
+    def before_rollback(self, connection: Any) -> None:
+        watcher = _watcher()
+        if watcher is not None:
+            watcher.note_end(_driver_of(connection, watcher.connections.store))
+
+    def hook_before_others(self) -> Callable[[], object] | None:
+        watcher = _watcher()
+        if watcher is None:
+            note_work_after_mark()
+            return None
+        return watcher.mark_first
+
+    @contextlib.contextmanager
+    def connecting(self) -> Iterator[None]:
+        """The receivers of connection_created are no part of the view."""
+        watcher = _watcher()
+        try:
+            with watched_by(None):
+                yield
+        except Exception as error:
+            if watcher is not None:
+                watcher.note_failure(error)
+            raise
+
+    def native_for_caller(self, connection: Any, native: Any) -> Any:
+        return _native_for_caller(connection, native)
+
+
+@functools.lru_cache(maxsize=None)  # once, when the first route needs it
+def _watch_all_connections() -> None:
+    private.django_watch(BaseDatabaseWrapper, DjangoWatch())
+
+
+def _watcher() -> Watcher | None:
+    watcher = active_watcher()
+    return watcher if watcher and isinstance(watcher.connections, DjangoConnections) else None
+
+
+def _has_keys(watcher: Watcher, connection: Any) -> bool:
+    assert isinstance(watcher.connections, DjangoConnections)
+    return watcher.connections.has_keys(connection)
+
+
+def _statement(connection: Any, text: Text, call: Call) -> ContextManager[None]:
+    watcher = _watcher()
+    if watcher is None or private.django_native(connection) is None:
+        note_work_after_mark()
+        return contextlib.nullcontext()
+    driver = _driver_of(connection, watcher.connections.store)
+    return watcher.statement(driver, text, call, _has_keys(watcher, connection))
+
+
+def _outside_caller(connection: Any) -> str | None:
+    """The module that asks for the driver's connection, unless it belongs to Django."""
+    return private.calling_module(but=FRAMEWORK, or_method_of=connection)
+
+
+def _native_for_caller(connection: Any, native: Any) -> Any:
+    """Monitoring libraries look at the connection around each statement, which must not mark."""
+    if _watcher() is None:
+        marked = current_watcher()
+        if marked is not None and marked.is_single_commit and _outside_caller(connection):
+            marked.note_other_work()
+        return native
+    module = _outside_caller(connection)
+    if module is None:
+        return native
+
+    def before_use() -> None:
+        watcher = _watcher()
+        if watcher is not None and module is not None:
+            mark_for(watcher, module)
+        else:
+            note_work_after_mark()
+
+    # Some functions of psycopg 2 are written in C and refuse a stand-in,
+    # so a view does not get one.
+    if hasattr(native, "pgconn") or private.is_inside_method_of(CursorWrapper):
+        return StandIn(native, before_use)
+    before_use()
+    return native

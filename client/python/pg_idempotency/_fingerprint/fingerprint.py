@@ -1,0 +1,203 @@
+"""The fingerprint, which tells a retry from a new request. docs/fingerprint.md defines it."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import dataclasses
+import hashlib
+import re
+from typing import BinaryIO, Iterable, Sequence
+
+from pg_idempotency._fingerprint import bodies, forms
+from pg_idempotency._fingerprint.bodies import URLENCODED, Body, boundary_of, media_type_of
+from pg_idempotency._fingerprint.canonical_json import canonical, canonical_rows
+from pg_idempotency._fingerprint.form_parts import Field, File, Form, read_form, without_boundary
+from pg_idempotency._fingerprint.json_outline import may_be_json
+from pg_idempotency._fingerprint.limits import Limits
+
+IGNORED_IN_FORMS = (
+    "/idempotency_key",
+    "/_csrf",
+    "/authenticity_token",
+    "/csrf_token",
+    "/csrfmiddlewaretoken",
+)
+ESCAPES_OF_BROWSERS = {b"%22": b'"', b"%0D": b"\r", b"%0A": b"\n"}
+MAY_BEGIN_JSON = re.compile(rb'[ \t\n\r]*([\[{"tfn0-9]|-[0-9]|-?\Z)')
+SHORTEST_PART_HEADER = len("\r\nContent-Disposition:;name=")
+ENDS_WITH_INDEX = re.compile(rb"\[[0-9]+\]\Z")
+
+
+@dataclasses.dataclass(frozen=True)
+class ParsedForm:
+    """A form as a framework has read it. A file has a field, a name, a type and a content."""
+
+    texts: Sequence[tuple[str, str]]
+    files: Sequence[tuple[str, str | None, str | None, BinaryIO]]
+
+    def check(self, content_type: str, limits: Limits) -> None:
+        """Raises TooLarge if even the shortest body with these parts is beyond a limit."""
+        names = [name for name, _ in self.texts] + [name for name, *_ in self.files]
+        if media_type_of(content_type) == URLENCODED:
+            limits.check_urlencoded(len(names), escapes=sum(name.count("[") for name in names))
+        else:
+            limits.check_headers(sum(SHORTEST_PART_HEADER + len(name or "") for name in names))
+        limits.check_text(sum(len(str(value)) for _, value in self.texts))
+
+    def parts(self) -> Form:
+        fields = [Field(_bytes_of(name), _bytes_of(value)) for name, value in self.texts]
+        files = [
+            File(_bytes_of(name), _bytes_of(file_name), forms.hash_of(content))
+            for name, file_name, _, content in self.files
+            if file_name
+        ]
+        for name, file_name, _, content in self.files:
+            if not file_name and (value := content.read()):
+                fields.append(Field(_bytes_of(name), value))
+                content.seek(0)
+        return Form(fields, files)
+
+
+@dataclasses.dataclass(frozen=True)
+class Request:
+    method: str
+    path: str  # as the client sent it
+    query: bytes = b""
+    content_type: str = ""
+    body: Body | None = Body(b"")  # None if only the parsed form is left
+    form: ParsedForm | None = None  # for each upload, and in place of a body
+    older_path: str | None = None  # for older_fingerprints(), if those cover another path
+    content_encoding: str = ""
+    limits: Limits = Limits()
+
+
+def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[str, list[str]]:
+    """Returns today's fingerprint, and the others that a stored key of this request can have."""
+    if request.form:
+        request.form.check(request.content_type, request.limits)
+    older = older_fingerprints(request)
+    if ignored_fields:
+        older.append(fingerprint(request))  # for keys from before that rule
+    as_sent = fingerprint(request, ignored_fields)
+    body = None if request.body is None else bodies.decoded(request.body, request.content_encoding)
+    if body is None:
+        return as_sent, older
+    with contextlib.closing(body):
+        decoded = dataclasses.replace(request, body=body)
+        if ignored_fields:
+            older.append(fingerprint(decoded))
+        return fingerprint(decoded, ignored_fields), [*older, as_sent]
+
+
+def fingerprint(request: Request, ignored_fields: Sequence[str] = ()) -> str:
+    """Returns 64 hexadecimal digits for the body as it is, whatever its Content-Encoding.
+
+    Raises ValueError if an ignored field is no JSON Pointer, and TooLarge for such a body.
+    """
+    return _digest(request, request.path, covered_body(request, ignored_fields))
+
+
+def covered_body(request: Request, ignored_fields: Sequence[str] = ()) -> Iterable[bytes]:
+    """Returns it in pieces."""
+    ignored = [steps_of(pointer) for pointer in ignored_fields]
+    if request.body is None:
+        return [_lines_of(request.form.parts(), ignored)] if request.form else []
+    document = _canonical(request.body, request.limits, ignored)
+    if document is not None:
+        return [document]
+    form = read_form(request.content_type, request.body, request.limits)
+    if form is not None:
+        return [_lines_of(form, ignored)]
+    boundary = boundary_of(request.content_type)
+    return without_boundary(request.body, boundary) if boundary else request.body.pieces()
+
+
+def _canonical(body: Body, limits: Limits, ignored: Sequence[Sequence[str]] = ()) -> bytes | None:
+    """Reads a body into memory only if it can be JSON, and is not too long."""
+    if body.size > bodies.PARSED_MAX or not MAY_BEGIN_JSON.match(body.read_at(0, bodies.PIECE)):
+        return None
+    return canonical(bytes(body), ignored) if may_be_json(body, limits) else None
+
+
+def older_fingerprints(request: Request) -> list[str]:
+    """The fingerprints of the stored formats 1 and 2, if they can differ from today's.
+
+    Both cover the bytes of a form. Format 2 covers a JSON array of the parts for an upload.
+    """
+    path = request.older_path or request.path
+    has_parts = "form" in request.content_type.lower() or boundary_of(request.content_type)
+    if not has_parts and path == request.path:
+        return []
+    covered: list[Iterable[bytes]] = []
+    if request.form:
+        parts = forms.parts_of(request.form.texts, request.form.files)
+        covered.append([canonical_rows(parts) or parts] if parts else [])
+    if request.body is not None:
+        document = _canonical(request.body, request.limits)
+        covered.append(request.body.pieces() if document is None else [document])
+    return [_digest(request, path, pieces) for pieces in covered]
+
+
+def _digest(request: Request, path: str, covered: Iterable[bytes]) -> str:
+    digest = hashlib.sha256(_bytes_of(f"{request.method.upper()}\n{path}\n"))
+    for piece in covered:
+        digest.update(piece)
+    if request.query:
+        digest = hashlib.sha256(digest.digest() + request.query)
+    return digest.hexdigest()
+
+
+def _bytes_of(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")
+
+
+def steps_of(pointer: str) -> list[str]:
+    if not pointer.startswith("/") or pointer.endswith("/*") or re.search("~(?![01])", pointer):
+        raise ValueError(f"{pointer!r} is not a JSON Pointer to a member, such as /card/cipher")
+    return [step.replace("~1", "/").replace("~0", "~") for step in pointer[1:].split("/")]
+
+
+def _lines_of(form: Form, ignored: list[list[str]]) -> bytes:
+    ignored = ignored + [steps_of(pointer) for pointer in IGNORED_IN_FORMS]
+    fields = [(field.name, [field.value]) for field in form.fields]
+    files = [(file.name, [_base_name(file.file_name), file.sha256.encode()]) for file in form.files]
+    lines = []
+    for kind, parts in (b"field", fields), (b"file", files):
+        names = _numbered([_unescaped(name) for name, _ in parts])
+        rows = [[name, *items] for name, (_, items) in zip(names, parts)]
+        for row in sorted(rows, key=lambda row: row[0]):
+            if not _is_ignored(row[0], ignored):
+                lines.append(b" ".join([kind, *(b"%d:%b" % (len(item), item) for item in row)]))
+    return b"".join(line + b"\n" for line in lines)
+
+
+def _unescaped(name: bytes) -> bytes:
+    for escape, character in ESCAPES_OF_BROWSERS.items():
+        name = name.replace(escape, character)
+    return name
+
+
+def _base_name(file_name: bytes) -> bytes:
+    return _unescaped(file_name).replace(b"\\", b"/").rpartition(b"/")[2]
+
+
+def _numbered(names: list[bytes]) -> list[bytes]:
+    """Makes tags, tags[] and tags[0] the same name."""
+    earlier: collections.Counter[bytes] = collections.Counter()
+    numbered = []
+    for name in names:
+        stem, brackets, rest = name.partition(b"[]")
+        if brackets or not ENDS_WITH_INDEX.search(name):
+            name = b"%b[%d]%b" % (stem, earlier[stem], rest)
+            earlier[stem] += 1
+        numbered.append(name)
+    return numbered
+
+
+def _is_ignored(name: bytes, ignored: list[list[str]]) -> bool:
+    path = name.replace(b"]", b"").decode(errors="surrogateescape").split("[")
+    return any(
+        len(steps) <= len(path) and all(step in ("*", part) for step, part in zip(steps, path))
+        for steps in ignored
+    )

@@ -1,0 +1,148 @@
+"""Reads the hidden key field and the body of a Flask request. The view can still read both.
+
+The first use of request.stream or request.form fixes their size limits, which a view may still want
+to set. So we read the WSGI input, put its bytes back, and parse a copy of the request.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import itertools
+import re
+from typing import Any, BinaryIO, Iterator
+from urllib.parse import quote
+
+import flask
+from flask import request
+from werkzeug.exceptions import ClientDisconnected
+from werkzeug.wsgi import get_input_stream
+
+from pg_idempotency._adapters import private
+from pg_idempotency._exchange.routes import Routes, Rules, wsgi_bytes_of, wsgi_path_of
+from pg_idempotency._fingerprint import bodies, forms
+from pg_idempotency._fingerprint.bodies import MULTIPART, Body
+from pg_idempotency._fingerprint.fingerprint import ParsedForm, Request
+from pg_idempotency._fingerprint.form_parts import check_fields
+from pg_idempotency._fingerprint.forms import FIELD, TYPES
+from pg_idempotency._fingerprint.limits import Limits
+from pg_idempotency._servers import wsgi_input
+
+FIELD_NAME = re.compile(rb"idempotency(_|%5[Ff])key")  # some clients escape the underscore
+# In the environ: the bytes of a short form, because the authentication may use up its stream.
+SHORT_FORM = "pg_idempotency.form"
+
+
+def rules_of(routes: Routes, source: flask.Request) -> Rules:
+    path = wsgi_path_of(source.environ, quote(source.script_root + source.path))
+    return routes.rules_of(source, source.method, wsgi_bytes_of(path), source.path)
+
+
+def early_form_keys(limits: Limits) -> list[str]:
+    """Returns the values of the hidden field. In a long form, it has to come before the files."""
+    if request.mimetype not in TYPES:
+        return []
+    if has_read_form():
+        return request.form.getlist(FIELD)
+    content = private.flask_read_body(request)
+    if content is None:
+        content = _peek()
+        if len(content) >= forms.START:
+            return forms.keys_in(
+                request.headers["Content-Type"], content, is_whole=False, limits=limits
+            )
+        request.environ[SHORT_FORM] = content
+    if not FIELD_NAME.search(content):
+        return []
+    keys = forms.keys_beyond_limits(request.headers["Content-Type"], content, limits)
+    if keys is not None:
+        return keys
+    with parsed(Body(content)) as copy:
+        return copy.form.getlist(FIELD)
+
+
+def has_read_form() -> bool:
+    return "form" in private.flask_attributes(request)
+
+
+def keep_body(limits: Limits) -> Body:
+    """Reads the body, so that each attempt can read it again. Raises TooLarge."""
+    content_type = request.headers.get("Content-Type", "")
+    bodies.check_length(content_type, request.headers.get("Content-Length"))
+    content = private.flask_read_body(request) or request.environ.get(SHORT_FORM)
+    body = Body(content, bodies.limit_of(content_type))
+    body.close_with(request)
+    if content is None:
+        stream = request.stream if _has_stream() else private.flask_new_stream(request)
+        body.add_all(bodies.pieces_from(stream.read))
+    if wsgi_input.has_broken_off(request.environ):
+        raise ClientDisconnected(wsgi_input.BROKEN_OFF)
+    if bodies.media_type_of(content_type) in TYPES:
+        check_fields(content_type, body, limits)
+    set_input(body.open())
+    return body
+
+
+def set_input(stream: BinaryIO) -> None:
+    """The next reader of the body gets this stream."""
+    if _has_stream():
+        setattr(request, "stream", stream)
+    else:
+        request.environ["wsgi.input"] = stream
+
+
+@contextlib.contextmanager
+def parsed(body: Body) -> Iterator[flask.Request]:
+    """Yields a request whose form we can read."""
+    if has_read_form():
+        yield request
+        return
+    copy = private.flask_copy(request)
+    setattr(copy, "stream", body.open())
+    if body.size < (copy.content_length or 0):  # Werkzeug 2 would blame the client for the rest
+        setattr(copy, "content_length", body.size)
+    try:
+        yield copy
+    finally:
+        flask.Request.close(copy)  # its attribute close belongs to the original
+
+
+def described(source: flask.Request, body: Body, has_header: bool, limits: Limits) -> Request:
+    """Returns the request for the fingerprint. If somebody has read a form, its bytes are gone."""
+    is_gone = body.size == 0 and bool(source.form or source.files)
+    # Stored keys cover only the parts of a long form with the hidden field, and not its bytes.
+    is_long_form = source.mimetype in TYPES and (source.content_length or 0) >= forms.START
+    is_gone |= is_long_form and not has_header
+    form = None
+    if is_gone or source.mimetype == MULTIPART:
+        files: list[Any] = [
+            (field, file.filename, file.content_type, file.stream)
+            for field, file in source.files.items(multi=True)
+        ]
+        form = ParsedForm(list(source.form.items(multi=True)), files)
+    return Request(
+        method=source.method,
+        path=wsgi_path_of(source.environ, quote(source.path)),
+        query=source.query_string,
+        content_type=source.headers.get("Content-Type", ""),
+        body=None if is_gone else body,
+        form=form,
+        content_encoding=source.headers.get("Content-Encoding", ""),
+        limits=limits,
+    )
+
+
+def _has_stream() -> bool:
+    return "stream" in private.flask_attributes(request)
+
+
+def _peek() -> bytes:
+    """Returns the start of the body, which the next reader gets again."""
+    stream = request.stream if _has_stream() else get_input_stream(request.environ)
+    rest = bodies.pieces_from(stream.read)
+    start = bytearray()
+    while len(start) < forms.START and (piece := next(rest, b"")):
+        start += piece
+    if start:
+        set_input(io.BufferedReader(bodies.Reader(itertools.chain([bytes(start)], rest))))
+    return bytes(start)

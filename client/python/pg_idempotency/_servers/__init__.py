@@ -1,0 +1,1 @@
+"""Notices what an ASGI or WSGI server does when a client hangs up."""

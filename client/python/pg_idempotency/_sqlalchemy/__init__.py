@@ -1,0 +1,1 @@
+"""Both modes on an engine of SQLAlchemy, which FastAPI and Flask share."""

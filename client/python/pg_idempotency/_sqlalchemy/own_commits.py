@@ -1,0 +1,294 @@
+"""Watches an SQLAlchemy engine for the writes of a handler with own commits.
+
+We watch the engine's dialect, because each statement and each commit passes through it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import os
+import threading
+from typing import Any, Callable, Iterable, Mapping, Sequence, TypeVar
+
+from sqlalchemy import event, text
+from sqlalchemy.engine import Connection, Engine
+from sqlalchemy.orm import Session
+from sqlalchemy.util import await_only
+
+from pg_idempotency._adapters import private
+from pg_idempotency._base.failure import sqlstate_of
+from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.raw_access import mark_for
+from pg_idempotency._own_commits.statements import Call
+from pg_idempotency._own_commits.watcher import Watcher, active_watcher, current_watcher
+from pg_idempotency._own_commits.watcher import watched_by
+from pg_idempotency._sql.driver import Driver
+from pg_idempotency._sql.read_only import DISCARDS_PER_SECOND, READ_ONLY
+from pg_idempotency._sql.sql_text import text_of
+from pg_idempotency._sqlalchemy import sessions
+from pg_idempotency._store.store import Query, Store
+
+CALLS = {
+    "do_execute": Call.SINGLE,
+    "do_execute_no_params": Call.SINGLE,
+    "do_executemany": Call.BULK,
+}
+# It takes the connection of the driver, and writes on it only where we see that.
+FRAMEWORK = ("sqlalchemy",)
+UNSEEN_DRIVER = (
+    "took the connection of an asynchronous driver where the package cannot mark the key, so a "
+    "retry can repeat its writes. Use await connection.get_raw_connection()."
+)
+
+T = TypeVar("T")
+
+_lock = threading.Lock()
+
+
+class EngineConnections(Connections):
+    """Our statements have a pool of their own, with the settings of the engine's.
+
+    A request often holds a connection, as for its authentication. If each one waited for a second
+    one from the same pool, none could go on.
+    """
+
+    def __init__(self, engine: Engine, store: Store, is_async: bool) -> None:
+        super().__init__(store)
+        self.is_async = is_async
+        self._engine = engine
+        self._own_engine: Engine | None = None
+        self._pid = 0  # of the process that has made it
+        self._dialects = {engine.dialect}  # of all engines whose writes mark
+        self._unwatched = [engine]
+
+    @classmethod
+    def of(cls, engine: Engine, store: Store, is_async: bool) -> EngineConnections:
+        """Applications can share an engine."""
+        new = cls(engine, store, is_async)
+        connections: EngineConnections = vars(engine).setdefault(__name__, new)
+        return connections
+
+    def add_engines(self, engines: Iterable[Engine]) -> None:
+        """A write on one of these engines marks too."""
+        with _lock:
+            for engine in engines:
+                if not self.is_for(engine):
+                    self._dialects.add(engine.dialect)
+                    self._unwatched.append(engine)
+
+    def watch(self) -> None:
+        with _lock:
+            while self._unwatched:
+                _watch_all_engines(self.is_async)
+                self._watch_dialect(self._unwatched.pop())
+
+    def run_alone(self, function: Callable[[Query], T]) -> T:
+        for _ in range(DISCARDS_PER_SECOND):
+            with self._engine_for_us().connect() as connection:
+                try:
+                    return self._run_on(connection, function)
+                except Exception as error:
+                    if sqlstate_of(error) != READ_ONLY or not self.store.discards.try_one():
+                        raise
+                    connection.invalidate()
+        with self._engine_for_us().connect() as connection:
+            return self._run_on(connection, function)
+
+    def _run_on(self, connection: Connection, function: Callable[[Query], T]) -> T:
+        # asyncpg prepares a statement in a round trip of its own. Only a transaction keeps a pooler
+        # such as PgBouncer from choosing another server for the next one.
+        level = "READ COMMITTED" if self._engine.dialect.driver == "asyncpg" else "AUTOCOMMIT"
+        alone = connection.execution_options(isolation_level=level)
+        driver = _driver_of(alone.connection, alone.dialect, self.store)
+        self.has_explicit_timeout = driver.has_explicit_timeout  # it can be the driver's own
+
+        def query(sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
+            with driver.commit_deadline(self.store.wait_timeout), alone.begin():
+                return list(alone.execute(text(sql), dict(values)))
+
+        return function(query)
+
+    def has_unseen_open_writes(self) -> bool:
+        return sessions.has_unsaved_objects()
+
+    def pause(self, seconds: float) -> None:
+        if self.is_async:
+            await_only(asyncio.sleep(seconds))
+        else:
+            super().pause(seconds)
+
+    def is_for(self, engine: Engine) -> bool:
+        """The results of engine.execution_options() have the same dialect."""
+        return engine.dialect in self._dialects
+
+    def _engine_for_us(self) -> Engine:
+        with _lock:
+            if self._own_engine is None:
+                pool = private.sqlalchemy_pool_like(self._engine.pool, self.is_async)
+                self._own_engine = Engine(pool, self._engine.dialect, self._engine.url)
+                self._pid = os.getpid()
+                if not event.contains(self._engine, "engine_disposed", self._dispose):
+                    event.listen(self._engine, "engine_disposed", self._dispose)
+            return self._own_engine
+
+    def _dispose(self, _: Engine) -> None:
+        own, self._own_engine = self._own_engine, None
+        if own is not None:
+            own.dispose(close=os.getpid() == self._pid)  # after a fork, they are the parent's
+
+    def _watch_dialect(self, engine: Engine) -> None:
+        has_keys = _address_of(engine) == _address_of(self._engine)
+        DialectWatch(self, engine.dialect, has_keys).install()
+
+
+def _driver_of(pooled: Any, dialect: Any, store: Store) -> Driver:
+    is_postgresql, timeout = dialect.name == "postgresql", store.database_timeout
+    return Driver(pooled.dbapi_connection, pooled.driver_connection, is_postgresql, timeout)
+
+
+def _address_of(engine: Engine) -> tuple[object, ...]:
+    url = engine.url
+    return engine.dialect.name, url.host, url.port, url.database, url.query
+
+
+class DialectWatch:
+    """The events of SQLAlchemy cannot enclose a statement or replace a commit."""
+
+    def __init__(self, connections: EngineConnections, dialect: Any, has_keys: bool) -> None:
+        """has_keys says that the engine of the dialect leads to the database of the keys."""
+        self._connections = connections
+        self._dialect = dialect
+        self._has_keys = has_keys
+
+    def install(self) -> None:
+        dialect = self._dialect
+        for name, call in CALLS.items():
+            setattr(dialect, name, functools.partial(self._execute, getattr(dialect, name), call))
+        dialect.do_commit = functools.partial(self._commit, dialect.do_commit)
+        dialect.do_rollback = functools.partial(self._roll_back, dialect.do_rollback)
+
+    def _watcher(self) -> Watcher | None:
+        """After the mark, it only learns of further work, and which transactions are open."""
+        watcher = current_watcher()
+        return watcher if watcher is not None and watcher.connections is self._connections else None
+
+    def _execute(
+        self,
+        execute: Callable[..., Any],
+        call: Call,
+        cursor: Any,
+        sql: str,
+        *rest: Any,
+        **more: Any,
+    ) -> Any:
+        watcher = self._watcher()
+        if watcher is None:
+            return execute(cursor, sql, *rest, **more)
+        context = more.get("context") or rest[-1]
+        driver = self._driver_of(private.sqlalchemy_pooled_of(context))
+        if not watcher.is_active:
+            watcher.note_statement(driver, text_of(sql))
+            return execute(cursor, sql, *rest, **more)
+        if private.sqlalchemy_is_server_side(context):
+            call = Call.BULK  # its rows come after this call
+        with watcher.statement(driver, text_of(sql), call, self._has_keys):
+            return execute(cursor, sql, *rest, **more)
+
+    def _commit(self, commit: Callable[[Any], None], pooled: Any) -> None:
+        watcher = self._watcher()
+        if watcher is None:
+            commit(pooled)
+        elif not watcher.is_active:
+            driver = self._driver_of(pooled)
+            if driver.may_have_work_to_commit:
+                watcher.note_other_work()
+            watcher.note_end(driver)
+            commit(pooled)
+        else:
+            watcher.commit(self._driver_of(pooled), lambda: commit(pooled), self._has_keys)
+
+    def _roll_back(self, roll_back: Callable[[Any], None], pooled: Any) -> None:
+        watcher = self._watcher()
+        if watcher is not None:
+            watcher.note_end(self._driver_of(pooled))
+        roll_back(pooled)
+
+    def _driver_of(self, pooled: Any) -> Driver:
+        return _driver_of(pooled, self._dialect, self._connections.store)
+
+
+class EngineWatch:
+    """The members of private.SQLAlchemyWatch."""
+
+    def connect(self, engine: Engine, connect: Callable[[], T]) -> T:
+        """The listeners for a new connection are no part of the handler."""
+        self.before_raw_access(engine)
+        watcher = _watcher_for(engine)
+        if watcher is None:
+            return connect()
+        try:
+            with watched_by(None):
+                return connect()
+        except Exception as error:  # such as a timeout of the pool
+            watcher.note_failure(ConnectionError(error))
+            raise
+
+    def before_raw_access(self, engine: Engine) -> None:
+        """We would not see what the application does with the connection of the driver."""
+        watcher = _watcher_for(engine)
+        if watcher is None:
+            marked = current_watcher()
+            if marked and marked.is_single_commit and private.calling_module(but=FRAMEWORK):
+                marked.note_other_work()
+            return
+        if (module := private.calling_module(but=FRAMEWORK)) is None:
+            return
+        if engine.dialect.is_async and not private.sqlalchemy_can_await():
+            watcher.note_other_work()
+            watcher.log.warn(UNSEEN_DRIVER)
+        else:
+            mark_for(watcher, module)
+
+
+def _watcher_for(engine: Engine) -> Watcher | None:
+    watcher = active_watcher()
+    if watcher is None or not isinstance(watcher.connections, EngineConnections):
+        return None
+    return watcher if watcher.connections.is_for(engine) else None
+
+
+def _mark_first(*_: object) -> None:
+    watcher = current_watcher()
+    if watcher is None or not isinstance(watcher.connections, EngineConnections):
+        return
+    watcher.note_other_work()  # also where we cannot mark
+    if (
+        not watcher.connections.is_async or private.sqlalchemy_can_await()
+    ):  # or another engine calls
+        watcher.mark_first()
+
+
+def _before_hooks_of_session(session: Session) -> None:
+    if len(session.dispatch.after_commit) > 1:  # this function is one of them
+        _mark_first()
+
+
+def _watch_all_engines(is_async: bool) -> None:
+    _watch_classes()
+    if is_async:
+        _watch_asynchronous_classes()
+
+
+@functools.lru_cache(maxsize=None)  # once for all engines
+def _watch_classes() -> None:
+    private.sqlalchemy_watch(EngineWatch())
+    event.listen(Engine, "prepare_twophase", _mark_first)
+    event.listen(Engine, "commit_twophase", _mark_first)
+    event.listen(Session, "after_commit", _before_hooks_of_session, insert=True)
+
+
+@functools.lru_cache(maxsize=None)
+def _watch_asynchronous_classes() -> None:
+    private.sqlalchemy_before_raw_connection(_mark_first)
+    private.sqlalchemy_before_raw_connection(_mark_first, of_engine=True)

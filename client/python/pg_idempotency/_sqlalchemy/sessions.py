@@ -1,0 +1,169 @@
+"""Tracks the SQLAlchemy sessions that a request has begun outside of our transaction.
+
+The authentication begins such sessions, and so does a handler between its steps. We commit them to
+free their connections. A session would lose its settings that way, such as a tenant's search_path,
+so we repeat those settings when the session begins its next transaction.
+
+A scoped session serves other requests too, so we end only the transaction that we saw begin.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import dataclasses
+import re
+import weakref
+from typing import Any, Iterator, Mapping
+
+from pg_idempotency._base.log import warn_once
+from pg_idempotency._sql.sql_text import Writes, text_of
+
+MAY_SET = re.compile(r"\b(RE)?SET\b|set_config", re.IGNORECASE)  # quicker than reading the SQL
+ONLY_CALLS = re.compile(r"\s*(?:SELECT|CALL)\s+([\w.]+)\s*\((?!.*\bFROM\b)", re.I | re.DOTALL)
+UNKNOWN_FUNCTION = (
+    "was called in a session that the package had to commit, so that session goes on in another "
+    "connection. If the function sets a tenant or a role, the handler runs without it. Send SET or "
+    "set_config() instead, call the function in an after_begin listener, or use atomic=False."
+)
+
+
+@dataclasses.dataclass
+class Settings:
+    """The statements that have set something in the transaction of a session."""
+
+    engine: Any
+    transaction: weakref.ref[Any]  # the outermost one of the session
+    statements: list[tuple[str, Any]] = dataclasses.field(default_factory=list)  # with parameters
+    function: str | None = None  # that may have set something, but must not run twice
+
+
+@dataclasses.dataclass
+class OpenSessions:
+    in_order: weakref.WeakKeyDictionary[Any, Settings]  # the latest one last
+    is_shared: bool = False  # by all contexts of one request
+
+
+_open: contextvars.ContextVar[OpenSessions | None] = contextvars.ContextVar(
+    "sessions", default=None
+)
+_interrupted: contextvars.ContextVar[dict[Any, Settings] | None]  # by session, in one request
+_interrupted = contextvars.ContextVar("interrupted", default=None)
+_by_connection: weakref.WeakKeyDictionary[Any, Settings] = weakref.WeakKeyDictionary()
+_taken_over: weakref.WeakSet[Any] = weakref.WeakSet()  # transactions with work of another request
+
+
+@contextlib.contextmanager
+def keeping_settings() -> Iterator[None]:
+    """Encloses a request. A session can outlive it, but its tenant must not."""
+    token = _interrupted.set({})
+    try:
+        yield
+    finally:
+        _interrupted.reset(token)
+
+
+def share_open_sessions() -> None:
+    """The dependencies and the handler of one request can run in different contexts."""
+    _open.set(OpenSessions(weakref.WeakKeyDictionary(_known()), is_shared=True))
+
+
+def note_open_session(session: Any, transaction: Any, connection: Any) -> None:
+    settings = _by_connection[connection] = Settings(connection.engine, weakref.ref(transaction))
+    _remember(session, settings)
+
+
+def note_next_transaction(session: Any, transaction: Any) -> None:
+    """After a commit, add() begins a transaction that has no connection yet."""
+    earlier = _known().get(session)
+    if earlier is not None:
+        _remember(session, Settings(earlier.engine, weakref.ref(transaction)))
+
+
+def _known() -> Mapping[Any, Settings]:
+    sessions = _open.get()
+    if sessions is None:
+        return {}
+    return sessions.in_order
+
+
+def _remember(session: Any, settings: Settings) -> None:
+    sessions = _open.get()
+    if sessions is None or not sessions.is_shared:
+        # Other requests may have copied this context, so it gets a collection of its own.
+        sessions = OpenSessions(weakref.WeakKeyDictionary(_known()))
+        _open.set(sessions)
+    sessions.in_order.pop(session, None)
+    sessions.in_order[session] = settings
+
+
+def note_user(connection: Any, cursor: Any, sql: str, *_: object) -> None:
+    """A listener for before_cursor_execute. Another request can go on with an open transaction."""
+    settings = _by_connection.get(connection)
+    transaction = settings.transaction() if settings else None
+    if transaction is None or any(
+        one.transaction() is transaction for one in list(_known().values())
+    ):
+        return
+    text = text_of(sql)
+    if text.writes is not Writes.NO or text.locks_rows:
+        _taken_over.add(transaction)
+
+
+def note_statement(connection: Any, cursor: Any, sql: str, parameters: Any, *_: object) -> None:
+    """A listener for after_cursor_execute."""
+    settings = _by_connection.get(connection)
+    if settings is None:
+        return
+    if not MAY_SET.search(sql):
+        call = ONLY_CALLS.match(sql)
+        settings.function = call[1] if call else settings.function
+        return
+    text = text_of(sql)
+    names = {setting.name for setting in text.settings} - {"transaction", "constraints"}
+    if names and text.writes is not Writes.YES:
+        settings.statements.append((sql, parameters))
+
+
+def restore_settings(session: Any, connection: Any) -> None:
+    """Call this when a session begins. It goes on as if we had not ended its transaction."""
+    settings = (_interrupted.get() or {}).get(session)
+    if settings is not None and settings.engine is connection.engine:
+        for sql, parameters in settings.statements:
+            connection.exec_driver_sql(sql, parameters).close()
+
+
+def is_still_in(session: Any, transaction: weakref.ref[Any]) -> bool:
+    """Whether a transaction that this request has begun is open, and has only its work."""
+    current = session.get_transaction()
+    return current is not None and current is transaction() and current not in _taken_over
+
+
+def has_changes(session: Any) -> bool:
+    """Whether its next commit would write objects. This runs no statement."""
+    return bool(session.new or session.deleted) or any(map(session.is_modified, session.dirty))
+
+
+def has_unsaved_objects() -> bool:
+    known = list(_known().items())
+    return any(is_still_in(one, use.transaction) and has_changes(one) for one, use in known)
+
+
+def end_open_sessions(commit: bool) -> None:
+    """After a commit, the handler can still use the objects that they have loaded."""
+    interrupted = _interrupted.get()
+    for session, settings in reversed(list(_known().items())):
+        if not is_still_in(session, settings.transaction):
+            continue
+        if interrupted is not None and settings.statements:
+            interrupted[session] = settings
+        if commit and settings.function is not None:
+            warn_once(f"{settings.function}()", UNKNOWN_FUNCTION)
+        expires, session.expire_on_commit = session.expire_on_commit, False
+        try:
+            if commit:
+                session.commit()
+            else:
+                session.rollback()
+        finally:
+            session.expire_on_commit = expires

@@ -1,0 +1,1 @@
+"""Calls our SQL functions, and decides which of their errors are worth another attempt."""
