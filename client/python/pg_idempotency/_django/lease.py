@@ -9,7 +9,7 @@ from typing import Any, Callable, ContextManager
 
 from django.db import connections
 
-from pg_idempotency._adapters import private
+from pg_idempotency._django import private
 from pg_idempotency._sql.sql_text import Writes, text_of
 
 

@@ -15,8 +15,9 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 
-from pg_idempotency._adapters import private
+from pg_idempotency._base import callers
 from pg_idempotency._base.failure import sqlstate_of
+from pg_idempotency._django import private
 from pg_idempotency._django.lease import Lease
 from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.raw_access import StandIn, mark_for
@@ -307,7 +308,7 @@ def _statement(connection: Any, text: Text, call: Call) -> ContextManager[None]:
 
 def _outside_caller(connection: Any) -> str | None:
     """The module that asks for the driver's connection, unless it belongs to Django."""
-    return private.calling_module(but=FRAMEWORK, or_method_of=connection)
+    return callers.calling_module(but=FRAMEWORK, or_method_of=connection)
 
 
 def _native_for_caller(connection: Any, native: Any) -> Any:
@@ -330,7 +331,7 @@ def _native_for_caller(connection: Any, native: Any) -> Any:
 
     # Some functions of psycopg 2 are written in C and refuse a stand-in,
     # so a view does not get one.
-    if hasattr(native, "pgconn") or private.is_inside_method_of(CursorWrapper):
+    if hasattr(native, "pgconn") or callers.is_inside_method_of(CursorWrapper):
         return StandIn(native, before_use)
     before_use()
     return native

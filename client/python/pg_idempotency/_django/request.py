@@ -15,7 +15,7 @@ from django.http.multipartparser import MultiPartParser, MultiPartParserError
 from django.http.request import RawPostDataException
 from django.utils.datastructures import MultiValueDict
 
-from pg_idempotency._adapters import private
+from pg_idempotency._django import private
 from pg_idempotency._exchange.routes import wsgi_path_of
 from pg_idempotency._fingerprint import bodies, form_parts
 from pg_idempotency._fingerprint.bodies import MULTIPART, URLENCODED, Body

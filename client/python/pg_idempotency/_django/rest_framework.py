@@ -14,11 +14,10 @@ from typing import Any, Callable, Mapping
 from django.db import connections
 from django.http import HttpRequest
 
-from pg_idempotency._adapters import private
+from pg_idempotency._django import private
 from pg_idempotency._django.view import NOT_STATE
 from pg_idempotency._exchange.handler import watch
-from pg_idempotency._sql.sql_text import text_of
-from pg_idempotency._sqlalchemy.sessions import ONLY_CALLS
+from pg_idempotency._sql.sql_text import ONLY_CALLS, text_of
 
 KEPT = "idempotency_authentication"  # an attribute of the request
 # These methods run between ours and the view's authentication, so an override can choose a tenant.

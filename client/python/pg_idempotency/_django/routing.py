@@ -10,7 +10,7 @@ from django.http import HttpRequest
 from django.urls import Resolver404, ResolverMatch, resolve, set_urlconf
 from django.utils.module_loading import import_string
 
-from pg_idempotency._adapters import private
+from pg_idempotency._django import private
 
 FOUND = "idempotency_found"  # an attribute of the request: what we searched for, and its match
 

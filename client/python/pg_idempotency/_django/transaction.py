@@ -13,8 +13,8 @@ from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
 from django.db import connections, router
 from django.db.transaction import atomic
 
-from pg_idempotency._adapters import private
 from pg_idempotency._base.log import RequestLog
+from pg_idempotency._django import private
 from pg_idempotency._django.lease import Lease
 from pg_idempotency._sql.driver import Driver, LentCursor
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes

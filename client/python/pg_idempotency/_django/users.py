@@ -18,8 +18,8 @@ from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, JsonResponse
 from django.utils.module_loading import import_string
 
-from pg_idempotency._adapters import private
 from pg_idempotency._base.keys import Models, derived_key, is_empty
+from pg_idempotency._django import private
 from pg_idempotency._django.rest_framework import api_user_of, is_api_view
 from pg_idempotency._django.view import Refused
 from pg_idempotency._exchange.messages import is_refusal

@@ -15,9 +15,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
 
-from pg_idempotency._adapters import private
 from pg_idempotency._exchange.messages import WholeBody
-from pg_idempotency._fastapi import threads
+from pg_idempotency._fastapi import private, threads
 from pg_idempotency._fingerprint import bodies, fingerprint, forms
 from pg_idempotency._fingerprint.bodies import MULTIPART, Body, check_length, limit_of
 from pg_idempotency._fingerprint.bodies import media_type_of

@@ -9,9 +9,9 @@ from typing import Any
 from fastapi import Request, Response, params
 from fastapi.routing import APIRoute
 
-from pg_idempotency._adapters import private
 from pg_idempotency._base.failure import Doomed
 from pg_idempotency._base.keys import Models
+from pg_idempotency._fastapi import private
 from pg_idempotency._fastapi.routing import Endpoint
 
 RESULT = "pg_idempotency.result"  # in the scope

@@ -16,8 +16,8 @@ from fastapi import FastAPI, Request, Response
 from fastapi.routing import APIRoute
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from pg_idempotency._adapters import private
 from pg_idempotency._exchange.route_name import RouteName, template_of
+from pg_idempotency._fastapi import private
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 MIDDLEWARE = "pg_idempotency.middleware"  # in the scope

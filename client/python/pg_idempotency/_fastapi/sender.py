@@ -13,12 +13,11 @@ from typing import Any, Callable, Union
 from fastapi import Request
 from fastapi.routing import APIRoute
 
-from pg_idempotency._adapters import private
 from pg_idempotency._base.failure import Doomed
 from pg_idempotency._base.keys import checked_guest, checked_tenant, checked_user
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._exchange.messages import is_refusal
-from pg_idempotency._fastapi import asgi, threads
+from pg_idempotency._fastapi import asgi, private, threads
 from pg_idempotency._fastapi.dependency import Dependency
 from pg_idempotency._fastapi.exceptions import response_to
 

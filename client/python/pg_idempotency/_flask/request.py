@@ -18,7 +18,6 @@ from flask import request
 from werkzeug.exceptions import ClientDisconnected
 from werkzeug.wsgi import get_input_stream
 
-from pg_idempotency._adapters import private
 from pg_idempotency._exchange.routes import Routes, Rules, wsgi_bytes_of, wsgi_path_of
 from pg_idempotency._fingerprint import bodies, forms
 from pg_idempotency._fingerprint.bodies import MULTIPART, Body
@@ -26,6 +25,7 @@ from pg_idempotency._fingerprint.fingerprint import ParsedForm, Request
 from pg_idempotency._fingerprint.form_parts import check_fields
 from pg_idempotency._fingerprint.forms import FIELD, TYPES
 from pg_idempotency._fingerprint.limits import Limits
+from pg_idempotency._flask import private
 from pg_idempotency._servers import wsgi_input
 
 FIELD_NAME = re.compile(rb"idempotency(_|%5[Ff])key")  # some clients escape the underscore

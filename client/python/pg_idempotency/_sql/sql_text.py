@@ -39,6 +39,7 @@ CHANGE = re.compile(r"\b(INSERT|DELETE|MERGE|INTO|PG_NOTIFY)\b|\bUPDATE\b.*\bSET
 # These words often come before a parenthesis, and none of them is a function that writes.
 HARMLESS = "AND|ANY|AS|CAST|COALESCE|COUNT|EXISTS|FROM|IN|JOIN|MAX|MIN|NOT|ON|OR|SELECT|SUM|WHERE"
 FUNCTION_CALL = re.compile(rf"\b(?!(?:{HARMLESS})\b)\w+\s*\(")
+ONLY_CALLS = re.compile(r"\s*(?:SELECT|CALL)\s+([\w.]+)\s*\((?!.*\bFROM\b)", re.I | re.DOTALL)
 MAY_MAKE_CONSTRAINT = re.compile(r"(CREATE|ALTER|DO|CALL)\b")
 ROW_LOCK = re.compile(r"\bFOR\s+(UPDATE|SHARE|NO|KEY)\b")
 CACHED_TEXTS = 500

@@ -12,9 +12,9 @@ import functools
 import sys
 from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping
 
-from pg_idempotency._adapters import private
 from pg_idempotency._sql.driver import Hidden, is_server_side
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
+from pg_idempotency._sqlalchemy import private
 from pg_idempotency._transaction.batch import Batch, lend_batching
 from pg_idempotency._transaction.guard import Guard, unservable
 from pg_idempotency._transaction.local_state import ISOLATION_LEVELS, is_stricter, isolation_level

@@ -16,7 +16,7 @@ from sqlalchemy.engine import Connection, Engine
 from sqlalchemy.orm import Session
 from sqlalchemy.util import await_only
 
-from pg_idempotency._adapters import private
+from pg_idempotency._base import callers
 from pg_idempotency._base.failure import sqlstate_of
 from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.raw_access import mark_for
@@ -26,7 +26,7 @@ from pg_idempotency._own_commits.watcher import watched_by
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.read_only import DISCARDS_PER_SECOND, READ_ONLY
 from pg_idempotency._sql.sql_text import text_of
-from pg_idempotency._sqlalchemy import sessions
+from pg_idempotency._sqlalchemy import private, sessions
 from pg_idempotency._store.store import Query, Store
 
 CALLS = {
@@ -239,10 +239,10 @@ class EngineWatch:
         watcher = _watcher_for(engine)
         if watcher is None:
             marked = current_watcher()
-            if marked and marked.is_single_commit and private.calling_module(but=FRAMEWORK):
+            if marked and marked.is_single_commit and callers.calling_module(but=FRAMEWORK):
                 marked.note_other_work()
             return
-        if (module := private.calling_module(but=FRAMEWORK)) is None:
+        if (module := callers.calling_module(but=FRAMEWORK)) is None:
             return
         if engine.dialect.is_async and not private.sqlalchemy_can_await():
             watcher.note_other_work()

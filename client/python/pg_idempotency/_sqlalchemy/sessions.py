@@ -17,10 +17,9 @@ import weakref
 from typing import Any, Iterator, Mapping
 
 from pg_idempotency._base.log import warn_once
-from pg_idempotency._sql.sql_text import Writes, text_of
+from pg_idempotency._sql.sql_text import ONLY_CALLS, Writes, text_of
 
 MAY_SET = re.compile(r"\b(RE)?SET\b|set_config", re.IGNORECASE)  # quicker than reading the SQL
-ONLY_CALLS = re.compile(r"\s*(?:SELECT|CALL)\s+([\w.]+)\s*\((?!.*\bFROM\b)", re.I | re.DOTALL)
 UNKNOWN_FUNCTION = (
     "was called in a session that the package had to commit, so that session goes on in another "
     "connection. If the function sets a tenant or a role, the handler runs without it. Send SET or "

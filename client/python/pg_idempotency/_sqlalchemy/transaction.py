@@ -19,12 +19,11 @@ from sqlalchemy.engine import Connection, Engine
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import NullPool
 
-from pg_idempotency._adapters import private
 from pg_idempotency._base.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._sql.deadlines import checked_timeout
 from pg_idempotency._sql.driver import Driver
-from pg_idempotency._sqlalchemy import sessions
+from pg_idempotency._sqlalchemy import private, sessions
 from pg_idempotency._sqlalchemy.lent import Lender, LentConnection, PoolDialect
 from pg_idempotency._store.store import Store
 from pg_idempotency._transaction.event_loops import running_task
