@@ -17,7 +17,6 @@ require 'pg_idempotency/unprotected_writes/missing_user'
 
 class PgIdempotency
   class Exchange
-    NO_STATEMENT = KeyedTransaction::NO_STATEMENT # its name in version 1.3
     WRONG_FORMAT = 'refused a key because of its format. To accept any key, pass the option ' \
                    'key_format: :text.'.freeze
     UNKNOWN_OUTCOME = 'failed after a write, so its retries get a 409 outcome_unknown. If that ' \

@@ -21,8 +21,6 @@ class PgIdempotency
   # The savepoint of a finished statement is released with the next command that we send.
   class Guard
     SAVEPOINT = "SAVEPOINT #{SqlText::SAVEPOINT_PREFIX}statement".freeze
-    # Kept because version 1.3 had this constant.
-    ISOLATION_LEVELS = TransactionModes::LEVELS.map { |level| level.tr(' ', '_') }.freeze
     WRITE_TAG = /\A(?:INSERT \d+|UPDATE|DELETE|MERGE|COPY) [1-9]/
     HIDDEN_ERROR = 'rescued an error of the database inside of a transaction block, so that ' \
                    'block is rolled back. Rescue outside of it, or use requires_new: true.'.freeze

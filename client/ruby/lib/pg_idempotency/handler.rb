@@ -12,7 +12,6 @@ class PgIdempotency
     DROPPED_COOKIE = 'set a cookie, and a replay lacks the cookie %s. If a retry needs it and it ' \
                      'is no credential, list it in replay_cookies. A login belongs on a route ' \
                      'with exclude.'.freeze
-    GUEST_COOKIE = DROPPED_COOKIE # its name in version 1.6
 
     attr_reader :env
 

@@ -1,11 +1,9 @@
 # Ends a handler's local settings and cursors, as COMMIT would but releasing a savepoint does not.
-require 'pg_idempotency/check_statements'
 require 'pg_idempotency/sql_text'
 
 class PgIdempotency
   # The local settings and cursors of one transaction or single statement of a handler.
   class LocalState
-    CHECK_COMMANDS = CheckStatements::FETCH # its name in version 1.3
     READ_SETTING = 'SELECT pg_catalog.current_setting($1, true)'.freeze
     RESTORE_SETTING = <<~SQL.freeze
       SELECT pg_catalog.set_config($1, $2, true)

@@ -16,7 +16,6 @@ class PgIdempotency
     VALUE_LENGTH_MAX = 200
     BROAD_PATTERN = "A rule should name the path, because this route's pattern also matches " \
                     'other routes.'.freeze
-    ID_IN_PATH = RouteName::ID_IN_PATH # its name in version 1.3
 
     def self.printable(text)
       valid = text.to_s.dup.force_encoding(Encoding::UTF_8).scrub

@@ -9,7 +9,6 @@ require 'pg_idempotency/older_fingerprint'
 
 class PgIdempotency
   class Request
-    ORIGIN = Compat::ORIGIN # its name in version 1.3
     USUAL_HEADER = 'Idempotency-Key'.freeze
     CONSUMED = 'An earlier middleware has read the body of the request, and the server cannot ' \
                'rewind it. Put Rack::RewindableInput::Middleware before that middleware.'.freeze

@@ -34,7 +34,6 @@ class PgIdempotency
       )
     }.freeze
     PROBLEM_TYPE = 'application/problem+json'.freeze
-    BODY_HEADERS = %w[Content-Type Content-Length].freeze # public in version 1.3
     PAGE_TYPE = %r{\A\s*(?:text/html|application/xhtml)}i
     FORM_TYPES = %w[text/html text/vnd.turbo-stream.html].freeze
     # A cookie can be a credential, and Rack's own headers speak to the HTTP server.

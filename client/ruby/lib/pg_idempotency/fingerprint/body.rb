@@ -11,7 +11,6 @@ class PgIdempotency
   class Body
     URLENCODED = 'application/x-www-form-urlencoded'.freeze
     UPLOAD = 'multipart/form-data'.freeze
-    CHUNK_SIZE = Input::CHUNK_SIZE # its name in version 1.3
     POINTER = %r{\A(?:/(?:[^/~]|~[01])*)+\z}
 
     def self.steps_of(pointer)

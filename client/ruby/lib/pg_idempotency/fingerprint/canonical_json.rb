@@ -30,7 +30,6 @@ class PgIdempotency
     LITERAL = /true|false|null/
     NUMBER = /-?(?:0|[1-9]#{DIGITS})(?:\.[0-9]#{DIGITS})?(?:[eE][+-]?[0-9]#{DIGITS})?/
     PART_OF_STRING = %r{(?>(?:[^"\\\x00-\x1f]#{TEXT}|\\["\\/bfnrt]|\\u\h{4}){1,1000})}
-    STRING = /"#{PART_OF_STRING}*+"/ # kept because version 1.3 had this constant
     NEEDS_ESCAPE = /["\\\x00-\x1f]/
     ESCAPE = /\\u[dD][89abAB]\h\h\\u\h{4}|\\u\h{4}|\\./ # the escape of one character
     SHORT_ESCAPES = { '"' => '\"', '\\' => '\\\\', "\b" => '\b', "\f" => '\f', "\n" => '\n',
