@@ -17,12 +17,6 @@ class DatabasesTest < RequestTest
     assert_match(/rails generate pg_idempotency:install.*rails db:migrate/, error_of(OtherRecord))
   end
 
-  def test_an_old_database_says_what_to_type
-    connect_to_new_database('old')
-    OtherRecord.connection.execute("CREATE EXTENSION pg_idempotency VERSION '1.0'")
-    assert_includes error_of(OtherRecord), 'rails generate pg_idempotency:install'
-  end
-
   def test_another_driver_is_refused_by_name
     OtherRecord.establish_connection('postgresql:///shop')
     OtherRecord.connection.extend(Sqlite)

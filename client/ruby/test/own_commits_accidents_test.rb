@@ -107,18 +107,6 @@ class OwnCommitsAccidentsTest < OwnCommitsCase
     assert_equal 'closed', Server.run(RbConfig.ruby, '-Iclient/ruby/lib', '-e', program)
   end
 
-  def test_a_database_of_version_1_3_says_what_to_type
-    Server.create_database('before_own_commits', migrate: false)
-    ActiveRecord::Base.establish_connection('postgresql:///before_own_commits')
-    Item.connection.execute("CREATE EXTENSION pg_idempotency VERSION '1.3'")
-    error = assert_raises(RuntimeError) { own(app: routes_with(atomic: false)) { raise 'it ran' } }
-    assert_includes error.message, 'rails generate pg_idempotency:install'
-    Server.run('migrations/migrate', 'up', 'dbname=before_own_commits')
-    assert_equal :ran, retried
-  ensure
-    ActiveRecord::Base.establish_connection(ENV.fetch('DATABASE_URL'))
-  end
-
   private
 
   # The first request of a user opens twice. The first save reads the columns,

@@ -18,7 +18,7 @@ passes_in() { # RELEASE INSTALLATION
     { cat "$work/made" && exit 1; }
   mkdir "$folder/src"
   cp -rL --parents client/{docs,ruby} docs migrations sql tests/{conformance,support,vectors} \
-    tests/formats/2 tests/released/*/client/node/schema.sql "$folder/src"
+    tests/formats/2 "$folder/src"
   install --directory --mode 1777 "$folder/socket"
   # A cancel goes to the socket under the name that it has for the server.
   mkdir --parents "$folder$folder"
@@ -28,7 +28,7 @@ passes_in() { # RELEASE INSTALLATION
   tests/support/chroot.sh run "$folder" "gem list --exact activerecord rack pg | sed 's/^/# /'"
   # The tool in C++ is not there.
   tests/support/chroot.sh run "$folder" "cd /src && INSTALLATION=$2 THROW_AWAY_SERVER=/socket \
-    ruby -r ./client/ruby/test/old_database client/ruby/test/all.rb --exclude /agree_with_the_tool/" |
+    ruby client/ruby/test/all.rb --exclude /agree_with_the_tool/" |
     sed -E "s/^(not )?ok /&$1: /" || failed=1
   tests/support/cluster.sh stop "$cluster"
 }
@@ -45,7 +45,6 @@ conforms_in() { # RELEASE INSTALLATION: in the chroot that passes_in has made
   tests/support/cluster.sh stop "$cluster"
 }
 
-tests/released/unpack.sh
 [ $# -gt 0 ] || set -- trixie:extension forky:portable
 for pair in "$@"; do
   passes_in "${pair%:*}" "${pair#*:}"

@@ -4,11 +4,6 @@ class PgIdempotency
   # The statements that check the deferred constraints of one database.
   # Every role can run them, but only the role of the service can fetch them.
   class CheckStatements
-    FIND = <<~SQL.freeze
-      SELECT proname::text
-      FROM pg_catalog.pg_proc
-      WHERE proname = 'idempotency_check_statement' AND pronamespace = $1::regnamespace
-    SQL
     FETCH = <<~SQL.freeze
       SELECT %s.idempotency_check_statement(every)
       FROM (VALUES (false), (true)) AS choices (every)
@@ -17,10 +12,7 @@ class PgIdempotency
     # The SQLSTATEs with which a fetched statement fails if privileges or the installation changed.
     OUTDATED = %w[42501 42883 3F000].freeze
 
-    # Returns nil if the database is older than version 1.4.
-    def self.find(driver, schema)
-      new(*driver.column(format(FETCH, schema))) if driver.value(FIND, schema)
-    end
+    def self.fetch(driver, schema) = new(*driver.column(format(FETCH, schema)))
 
     # The statement that runs the deferred checks that are due.
     attr_reader :due

@@ -5,8 +5,8 @@ class PgIdempotency
   # Knows when the deferred constraints of one attempt need a check.
   # Even a SELECT can write, so each statement makes a check due.
   class DeferredConstraints
-    # statements are the CheckStatements, or nil for an old database. exist says whether the
-    # database had a deferrable constraint when the attempt began.
+    # statements are the CheckStatements. exist says whether the database had a deferrable
+    # constraint when the attempt began.
     def initialize(statements, exist:)
       @statements = statements
       @exist = exist
@@ -21,7 +21,7 @@ class PgIdempotency
 
     # The commands that raise the error that COMMIT would raise.
     def checks
-      return [] unless @is_due && @exist && @statements
+      return [] unless @is_due && @exist
 
       [@modes_changed ? @statements.every : @statements.due]
     end

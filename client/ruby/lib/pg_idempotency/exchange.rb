@@ -205,7 +205,6 @@ class PgIdempotency
     def or_problem(user)
       @events = new_events
       store = Retry.new.run { Store.of(@lease, @log) }
-      Retry.new.run { store.check_version(@lease, @log) } if needs_current_version?
       yield store, members_for(user)
     rescue Turns::TimedOut
       refusal(:request_in_progress, store)
@@ -215,10 +214,6 @@ class PgIdempotency
       refusal(:content_too_large, store)
     rescue StandardError => e
       after_error(e)
-    end
-
-    def needs_current_version?
-      !atomic? || @rules.temporary_statuses.present? || @rules.replay_cookies.present?
     end
 
     def new_handler = Handler.new(@app, @request, @options, @rules, @log)
@@ -267,10 +262,7 @@ class PgIdempotency
       report_failure(is_unavailable ? 503 : Compat.status_of(error), error)
       return problem(:service_unavailable, error) if is_unavailable
 
-      failure = Failure.of(error)
-      raise Store::MISSING if failure&.unknown_member?('key_format')
-
-      advice = failure&.advice
+      advice = Failure.of(error)&.advice
       raise advice ? Refused.new("#{route} committed nothing: #{advice}") : error
     end
 

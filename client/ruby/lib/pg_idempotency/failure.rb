@@ -46,12 +46,6 @@ class PgIdempotency
     def ends_session? = lost? || timed_out?
     def needs_no_transaction? = NEEDS_NO_TRANSACTION.include?(sqlstate)
 
-    # Whether the functions in the database are too old to know this member of a request.
-    def unknown_member?(name)
-      sqlstate == '22023' &&
-        field(PG::PG_DIAG_MESSAGE_PRIMARY).include?(%(unknown member "#{name}"))
-    end
-
     # Whether a migration has changed a table since the statement was prepared.
     def stale_plan?
       sqlstate == '0A000' && field(PG::PG_DIAG_SOURCE_FUNCTION) == 'RevalidateCachedQuery'

@@ -168,9 +168,6 @@ class PgIdempotency
     # Applies the headers and the body of the server's reply to this response.
     def amend(reply)
       HeaderText.decode(reply.headers).each do |name, value|
-        # A server of version 1.5 returns the empty type that we stored.
-        next if name == 'Content-Type' && value.empty?
-
         headers[name] = Compat::RACK_3 ? value : Array(value).join("\n")
       end
       reply.body ? replace(reply.body) : self

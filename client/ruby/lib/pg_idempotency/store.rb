@@ -8,27 +8,27 @@ require 'pg_idempotency/turns'
 class PgIdempotency
   # A Store stands for the installed functions and tables in the database of one connection pool.
   class Store
-    MISSING = 'The functions in this database are missing, or older than the gem pg_idempotency. ' \
-              'Run "rails generate pg_idempotency:install" and "rails db:migrate", or call ' \
-              'PgIdempotency.install(connection) in a migration.'.freeze
+    NEEDED_VERSION = '2.0'.freeze
+    NEEDS_UPDATE = "This gem needs pg_idempotency #{NEEDED_VERSION} or later, but %<found>s. To " \
+                   'install or update it, run "rails generate pg_idempotency:install" and ' \
+                   '"rails db:migrate", or "pg_idempotency setup DATABASE", or call ' \
+                   'PgIdempotency.install(connection) in a migration.'.freeze
+    MISSING = 'its functions are missing in this database, or are those of version 1.0'.freeze
     NOT_GRANTED = 'The role %<role>s may not use pg_idempotency (%<message>s). Run as an ' \
                   'administrator: GRANT idempotency_app TO %<role>s; If that role was created ' \
                   'after the installation, install again, which grants its privileges.'.freeze
     # A schema that the role may not use comes last. Its first use then fails with 42501, so a
-    # missing grant does not look like a missing installation.
+    # missing grant does not look like a missing installation. An installation that is too old can
+    # lack idempotency_open, and still tell us its version.
     FIND_SCHEMA = <<~SQL.freeze
       SELECT pronamespace::regnamespace::text
       FROM pg_catalog.pg_proc
-      WHERE proname = 'idempotency_open'
-      ORDER BY pg_catalog.has_schema_privilege(pronamespace, 'USAGE') DESC,
+      WHERE proname IN ('idempotency_open', 'idempotency_version')
+      ORDER BY proname = 'idempotency_open' DESC,
+        pg_catalog.has_schema_privilege(pronamespace, 'USAGE') DESC,
         pg_catalog.pg_function_is_visible(oid) DESC,
         pronamespace::regnamespace::text = 'idempotency' DESC
       LIMIT 1
-    SQL
-    # Replaces idempotency_has_deferrable(), which a database before version 1.4 lacks.
-    HAS_DEFERRABLE = <<~SQL.freeze
-      EXISTS (SELECT FROM pg_catalog.pg_constraint
-        WHERE condeferrable AND conname <> 'idempotency_check_completed')
     SQL
     REPLY = 'SELECT next, status::text, headers::text, body, claim::text'.freeze
     FIRST_USE = Mutex.new
@@ -76,7 +76,8 @@ class PgIdempotency
       reply.reuse? ? yield(members, true) : reply
     end
 
-    # Looks for the functions once per pool. Raises an error that says what to do if there are none.
+    # Looks for the functions once per pool. Raises an error that says what to do if they are
+    # missing or too old. The next call then looks again, so an update needs no restart.
     def self.of(lease, log)
       pool = lease.pool
       return pool.idempotency_store if pool.idempotency_store
@@ -105,34 +106,21 @@ class PgIdempotency
     attr_reader :error_url
 
     def initialize(driver)
-      @schema = driver.value(FIND_SCHEMA) or raise MISSING
+      @schema = driver.value(FIND_SCHEMA) or raise format(NEEDS_UPDATE, found: MISSING)
+      check_version(driver)
       @turns = Turns.new(driver.value(<<~SQL).to_f)
         SELECT extract(epoch FROM coalesce(
           nullif(pg_catalog.current_setting('lock_timeout')::interval, '0'),
           #{@schema}.idempotency_setting('wait_timeout')::interval))::text
       SQL
       @error_url = driver.value("SELECT #{@schema}.idempotency_setting('error_url')")
-      find_checks(driver)
+      fetch_checks(driver)
     end
 
-    # Raises an error that says what to do if the database is older than version 1.4. An old
-    # database is asked again on each call, so an update needs no restart.
-    def check_version(lease, log)
-      checks(lease.driver(log), needed: true) unless @checks
-    rescue PG::Error => e
-      Store.log_missing_grant(e, lease, log)
-      lease.discard_if_lost
-      raise
-    ensure
-      lease.release
-    end
-
-    # Returns the CheckStatements. A database before version 1.4 has none, which is an error if they
-    # are needed. Call checks under the role of the service, because only that role can fetch them.
-    def checks(driver, needed:)
-      find_checks(driver) if @may_be_outdated || (needed && @checks.nil?)
-      raise MISSING if needed && @checks.nil?
-
+    # Returns the CheckStatements. Call checks under the role of the service, because only that role
+    # can fetch them.
+    def checks(driver)
+      fetch_checks(driver) if @may_be_outdated
       @checks
     end
 
@@ -145,7 +133,7 @@ class PgIdempotency
     def key_wait = turns.longest_wait
 
     # An expression for whether the database may have a deferrable constraint other than ours.
-    def deferrable_text = @checks ? "#{@schema}.idempotency_has_deferrable()" : HAS_DEFERRABLE
+    def deferrable_text = "#{@schema}.idempotency_has_deferrable()"
 
     # The call of idempotency_open. columns are further expressions to select beside those of the
     # Reply.
@@ -172,8 +160,15 @@ class PgIdempotency
 
     private
 
-    def find_checks(driver)
-      @checks = CheckStatements.find(driver, @schema)
+    def check_version(driver)
+      version = driver.value("SELECT #{@schema}.idempotency_version()")
+      return if Gem::Version.new(version) >= Gem::Version.new(NEEDED_VERSION)
+
+      raise format(NEEDS_UPDATE, found: "this database has version #{version}")
+    end
+
+    def fetch_checks(driver)
+      @checks = CheckStatements.fetch(driver, @schema)
       @may_be_outdated = false
     end
   end

@@ -111,7 +111,7 @@ class PgIdempotency
         @close_lock.synchronize do
           of_mark = facts_of_mark
           @has_reported_mark = of_mark.any?
-          reply = close_key(facts, of_mark, body)
+          reply = @key.close(facts.merge(of_mark), body)
           watch_again if reply.next == 'watch' && of_mark[:single_commit]
           reply.next == 'watch' ? watch_for(@key.claim.takeover_seconds) : stop_watching
           reply
@@ -122,7 +122,7 @@ class PgIdempotency
       def outcome_unknown?(facts, reply)
         return reply.problem_code == 'outcome_unknown' if reply.next == 'watch' && reply.status
         return false unless facts[:status] >= 500 || facts[:status] == 408
-        return false if facts[:temporary] || reply.next == 'stored' # version 1.7 stores a 408
+        return false if facts[:temporary]
 
         reply.next == 'send' || facts_of_mark == { marked: true }
       end
@@ -165,14 +165,6 @@ class PgIdempotency
         return {} unless @is_marked && @key.committed?
 
         @has_other_work || sent? ? { marked: true } : { marked: true, single_commit: true }
-      end
-
-      def close_key(facts, of_mark, body)
-        @key.close(facts.merge(of_mark), body)
-      rescue PG::InvalidParameterValue
-        raise if of_mark.empty?
-
-        @key.close(facts, body) # a database before version 1.7 does not know those members
       end
 
       # The key is free after a lost mark, so a late write has to fail at a mark of its own.

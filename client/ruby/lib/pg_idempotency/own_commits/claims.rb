@@ -111,7 +111,7 @@ class PgIdempotency
       end
 
       def may_wait_for_slow_attempt?(reply)
-        milliseconds = JSON.parse(reply.body)['age_ms'] # missing after a minute, and before 1.8
+        milliseconds = JSON.parse(reply.body)['age_ms'] # missing after a minute
         return false if milliseconds.nil? || past_deadline?
 
         @has_met_attempt_here ||= SLOW_ATTEMPTS.running?(@request)
@@ -121,7 +121,7 @@ class PgIdempotency
       # An attempt that began before this process has most likely died with the process's
       # predecessor. After a crash, retries that waited for such attempts would take every thread.
       def older_than_process?(reply)
-        milliseconds = JSON.parse(reply.body)['running_ms'] # missing before version 1.7
+        milliseconds = JSON.parse(reply.body)['running_ms']
         !milliseconds.nil? && milliseconds > (now - LOADED_AT) * 1000
       end
 
