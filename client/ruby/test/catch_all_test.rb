@@ -21,7 +21,7 @@ class CatchAllTest < RequestTest
   def test_ids_and_tokens_stay_out_of_the_log
     ['7', SecureRandom.uuid, 'deadbeefdeadbeef', 'Xy_kQz-PmwRt', 'k3j9x2', 'qwhzkxjvbnmplrtsdfgh',
      'ada@example.org', 'eyJh.eyJz.abc', 'a%0Ab'].each { |token| visit("/reset/#{token}/confirm") }
-    assert_equal [['/reset/:id/confirm']], log.scan(/The path was (\S+)\. /)
+    assert_equal [['/reset/*/confirm']], log.scan(/The path was (\S+)\. /)
   end
 
   def test_a_prefix_of_the_application_is_no_fixed_segment

@@ -37,7 +37,8 @@ class RouteNamesTest < RequestTest
     'POST /people/:name' => %w[/people/@a /people/@b],
     'POST /files/**' => %w[/files/a /files/a/b.txt],
     'POST /:account/blog/posts/:slug' => %w[/north/blog/posts/first /south/blog/posts/second],
-    'POST /api/orders/:id' => %w[/api/orders/1 /api/orders/2.json]
+    'POST /api/orders/*' => %W[/api/orders/1 /api/orders/2.json /api/orders/enable-2fa
+                               /api/orders/#{'x' * 20}]
   }.freeze
 
   NAMES.each do |name, paths|
@@ -68,12 +69,12 @@ class RouteNamesTest < RequestTest
 
   def test_a_path_that_a_middleware_has_rewritten_is_named_as_the_client_sent_it
     env = environment('/orders', '').merge('REQUEST_URI' => '/old/7/purchases')
-    assert_equal 'POST /old/:id/purchases', PgIdempotency::Log.new(env).route
+    assert_equal 'POST /old/*/purchases', PgIdempotency::Log.new(env).route
   end
 
   def test_a_prefix_that_a_middleware_has_moved_keeps_the_route
     env = environment('/people/@a', '/12').merge(Site.routes.env_key => '')
-    assert_equal 'POST /:id/people/:name', PgIdempotency::Log.new(env).route
+    assert_equal 'POST /*/people/:name', PgIdempotency::Log.new(env).route
   end
 
   def test_a_star_in_an_unknown_path_gives_a_valid_pattern

@@ -6,7 +6,7 @@ class PgIdempotency
   # Rules match the path that the client has sent, so the name starts from that path. Rails' routes
   # tell which of its segments are parameters, even before the request has reached the router.
   class RouteName
-    ID_IN_PATH = %r{(?<=/)(?:\d+|[\h-]{16,})(?=/|\z)}
+    ID = /[0-9]|.{20}/m # the rule of docs/packages.md for a segment
     # A token can look like anything, so a page shows only short words in lower case.
     WORDS = /\A[a-z]{1,15}(?:[-_][a-z]{1,15})*(?:\.[a-z]{1,4})?\z/
 
@@ -14,7 +14,7 @@ class PgIdempotency
       @env = env
     end
 
-    def to_s = "#{@env['REQUEST_METHOD'].to_s.b} /#{(routed || guessed(sent)).join('/')}"
+    def to_s = "#{@env['REQUEST_METHOD'].to_s.b} /#{(routed || without_ids(sent)).join('/')}"
 
     # The request's path without ids and tokens, if its route has no fixed segment and so serves
     # many pages. Returns nil for any other route.
@@ -22,7 +22,7 @@ class PgIdempotency
       return unless match && split(match.rest).empty?
       return if match.segments.empty? || !match.segments.all?(/\*/)
 
-      "/#{sent.map { |segment| WORDS.match?(segment) ? segment : ':id' }.join('/')}"
+      "/#{sent.map { |segment| WORDS.match?(segment) ? segment : '*' }.join('/')}"
     end
 
     private
@@ -45,7 +45,8 @@ class PgIdempotency
       return unless match
 
       prefix = sent.first(sent.size - split(match.path).size)
-      guessed(prefix) + up_to_wildcard(declared(match.segments) + guessed(split(match.rest)))
+      rest = without_ids(split(match.rest))
+      without_ids(prefix) + up_to_wildcard(declared(match.segments) + rest)
     end
 
     # Whether the sent path ends with the routed path. It does not if a middleware has rewritten it.
@@ -63,13 +64,13 @@ class PgIdempotency
 
     def up_to_wildcard(segments) = segments[0..segments.index('**')]
 
-    # Without a route, a segment is a parameter if Rails has taken it for one, or if it looks like
-    # an id.
-    def guessed(segments)
+    # For segments whose route we cannot see. Rails still names the parameters of an engine's mount.
+    def without_ids(segments)
       names = Compat.path_parameters(@env).except(:controller, :action, :format).invert
       segments.map do |segment|
-        name = names[segment] || ('id' if ID_IN_PATH.match?("/#{segment.sub(/\.\w+\z/, '')}"))
-        name ? ":#{name}" : segment.gsub('*', '%2A')
+        next ":#{names[segment]}" if names.key?(segment)
+
+        ID.match?(segment) ? '*' : segment.gsub('*', '%2A')
       end
     end
   end
