@@ -1,5 +1,4 @@
-# The fingerprint that version 1.2 of the gem stored, which differs from the current fingerprint for
-# forms and uploads.
+# The fingerprint of keys in format 2, which differs from the current one for forms and uploads.
 require 'json'
 require 'tempfile'
 require 'pg_idempotency/fingerprint'

@@ -115,7 +115,7 @@ class PgIdempotency
       Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", body.covered)
     end
 
-    # The first fingerprint is stored. The others match keys from older versions, or from before
+    # The first fingerprint is stored. The others match keys in older formats, or from before
     # the route had ignored fields.
     def fingerprints(ignored_fields)
       as_sent = [fingerprint_of(body), OlderFingerprint.of(@env, body)]

@@ -1,7 +1,7 @@
-# The keys that version 1.2 of the gem has stored still replay.
+# Keys in format 2, which a service in Rails has stored, still replay.
 require_relative 'test_helper'
 
-class StoredKeysTest < RequestTest
+class Format2Test < RequestTest
   ROWS = File.read(File.join(Server::ROOT, 'tests/formats/2/rows.sql'))
   KEY = '01890a5d-ac96-7b7c-8f89-37c3d0a6c00'.freeze
 
