@@ -3,13 +3,13 @@ require 'logger' # Active Support before 7.1 uses it, but does not load it
 require 'active_record'
 require 'pg'
 require 'rack'
-require 'pg_idempotency/compat/schema_dumper'
-require 'pg_idempotency/compat/whole_queries'
-require 'pg_idempotency/exchange'
-require 'pg_idempotency/installation'
-require 'pg_idempotency/options'
-require 'pg_idempotency/rails'
-require 'pg_idempotency/unprotected_writes/missed_routes'
+require 'pg_idempotency/adapters/compat/schema_dumper'
+require 'pg_idempotency/adapters/compat/whole_queries'
+require 'pg_idempotency/adapters/missed_routes'
+require 'pg_idempotency/adapters/rails'
+require 'pg_idempotency/exchange/exchange'
+require 'pg_idempotency/exchange/options'
+require 'pg_idempotency/store/installation'
 
 # A middleware for config/application.rb:
 #
@@ -39,8 +39,8 @@ class PgIdempotency
   def self.current = Current.request&.context
 
   # principal is a function that gets the Rack environment, and returns the id of the user that the
-  # key belongs to. options.rb describes the other options, and sig/pg_idempotency.rbs has their
-  # types.
+  # key belongs to. exchange/options.rb describes the other options, and sig/pg_idempotency.rbs
+  # has their types.
   def initialize(app, principal:, **options)
     @app = app
     @options = Options.of(principal: principal, **options)

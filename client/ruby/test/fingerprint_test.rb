@@ -2,7 +2,7 @@
 $LOAD_PATH.unshift(File.expand_path('../lib', __dir__))
 require 'json'
 require 'minitest/autorun'
-require 'pg_idempotency/fingerprint'
+require 'pg_idempotency/fingerprint/fingerprint'
 require 'shellwords'
 require 'stringio'
 require_relative 'support/random_requests'

@@ -1,7 +1,7 @@
 # Reads bodies with few but long tokens, in a process with little memory. Prints the name of each
 # body that gets a wrong result or does not fit.
 $LOAD_PATH.unshift(File.expand_path('../../lib', __dir__))
-require 'pg_idempotency/fingerprint'
+require 'pg_idempotency/fingerprint/fingerprint'
 require 'stringio'
 
 LENGTH = 2_000_000

@@ -1,6 +1,6 @@
 # The limits that the option max_body_values sets. A parsed value takes far more memory than its
 # text, so a body's pieces are counted before it is parsed.
-require 'pg_idempotency/errors'
+require 'pg_idempotency/base/errors'
 require 'pg_idempotency/fingerprint/input'
 
 class PgIdempotency

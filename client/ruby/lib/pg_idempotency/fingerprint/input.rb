@@ -1,5 +1,5 @@
 # Reads the bytes of a request's body, and enforces the limits on its size.
-require 'pg_idempotency/errors'
+require 'pg_idempotency/base/errors'
 
 class PgIdempotency
   # Only a short body is ever in memory. Each method reads from the start.

@@ -1,6 +1,6 @@
 # One run of a handler with own commits. All threads that work for the request share it.
-require 'pg_idempotency/current'
-require 'pg_idempotency/failure'
+require 'pg_idempotency/base/current'
+require 'pg_idempotency/base/failure'
 
 class PgIdempotency
   class OwnCommits

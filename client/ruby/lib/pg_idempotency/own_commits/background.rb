@@ -1,8 +1,8 @@
 # Repeats a database call in a background thread for as long as a minute, while PostgreSQL is
 # unavailable, so that the response need not wait.
 require 'concurrent'
-require 'pg_idempotency/current'
-require 'pg_idempotency/retry'
+require 'pg_idempotency/base/current'
+require 'pg_idempotency/store/retry'
 
 class PgIdempotency
   class OwnCommits

@@ -6,8 +6,8 @@ require 'pg_idempotency/own_commits/committed_key'
 require 'pg_idempotency/own_commits/connections'
 require 'pg_idempotency/own_commits/enclosed_key'
 require 'pg_idempotency/own_commits/slow_attempts'
-require 'pg_idempotency/retry'
-require 'pg_idempotency/turns'
+require 'pg_idempotency/store/retry'
+require 'pg_idempotency/store/turns'
 
 class PgIdempotency
   class OwnCommits

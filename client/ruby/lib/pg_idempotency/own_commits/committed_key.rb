@@ -1,6 +1,6 @@
 # A key whose claim has committed, so that every connection to its database can mark it.
 require 'pg_idempotency/own_commits/watcher'
-require 'pg_idempotency/store'
+require 'pg_idempotency/store/store'
 
 class PgIdempotency
   class OwnCommits

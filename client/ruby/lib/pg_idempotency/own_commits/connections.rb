@@ -1,10 +1,10 @@
 # Finds a connection on which the gem can commit a statement, even if the handler's connection is
 # busy or broken.
-require 'pg_idempotency/compat/own_commits'
-require 'pg_idempotency/driver'
-require 'pg_idempotency/failure'
-require 'pg_idempotency/read_only'
-require 'pg_idempotency/retry'
+require 'pg_idempotency/base/compat/own_commits'
+require 'pg_idempotency/base/failure'
+require 'pg_idempotency/store/driver'
+require 'pg_idempotency/store/read_only'
+require 'pg_idempotency/store/retry'
 
 class PgIdempotency
   class OwnCommits

@@ -1,8 +1,8 @@
 # Marks the key before Rails has an effect outside of the database, such as a job or an email. Also
 # makes a task in a thread pool belong to the request that has posted the task.
 require 'concurrent'
-require 'pg_idempotency/compat/own_commits'
-require 'pg_idempotency/current'
+require 'pg_idempotency/base/compat/own_commits'
+require 'pg_idempotency/base/current'
 require 'pg_idempotency/own_commits/attempt'
 
 class PgIdempotency

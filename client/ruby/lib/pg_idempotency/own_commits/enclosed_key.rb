@@ -1,6 +1,6 @@
 # A key that is claimed inside of the application's transaction, as in a transactional test.
 require 'pg_idempotency/own_commits/watcher'
-require 'pg_idempotency/store'
+require 'pg_idempotency/store/store'
 
 class PgIdempotency
   class OwnCommits

@@ -1,5 +1,5 @@
 # Commits a transaction of the handler, and marks the key if that transaction has written.
-require 'pg_idempotency/driver'
+require 'pg_idempotency/store/driver'
 
 class PgIdempotency
   class OwnCommits

@@ -1,5 +1,5 @@
 # Finds writes of a handler that are not yet committed when it returns.
-require 'pg_idempotency/driver'
+require 'pg_idempotency/store/driver'
 require 'set'
 
 class PgIdempotency

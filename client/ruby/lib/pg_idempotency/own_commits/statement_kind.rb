@@ -1,5 +1,5 @@
 # Classifies a text of SQL by what it can write and commit.
-require 'pg_idempotency/sql_text'
+require 'pg_idempotency/base/sql_text'
 
 class PgIdempotency
   class OwnCommits

@@ -1,8 +1,8 @@
 # Records the response body of a handler with own commits, while a stream still reaches the client
 # as it would without a key.
 require 'stringio'
-require 'pg_idempotency/compat/own_commits'
-require 'pg_idempotency/response'
+require 'pg_idempotency/base/compat/own_commits'
+require 'pg_idempotency/http/response'
 
 class PgIdempotency
   class OwnCommits

@@ -1,5 +1,5 @@
 # Tells the operator about an unknown outcome or a lost key at once, even if no client retries.
-require 'pg_idempotency/log'
+require 'pg_idempotency/base/log'
 
 class PgIdempotency
   class OwnCommits

@@ -1,8 +1,8 @@
 # Decides whether and how to mark the key for one call that a handler makes to the gem pg.
-require 'pg_idempotency/compat/own_commits'
-require 'pg_idempotency/driver'
+require 'pg_idempotency/base/compat/own_commits'
 require 'pg_idempotency/own_commits/marked_commit'
 require 'pg_idempotency/own_commits/statement_kind'
+require 'pg_idempotency/store/driver'
 
 class PgIdempotency
   class OwnCommits

@@ -1,0 +1,260 @@
+# Runs a request with atomic: true, or a step, as docs/protocol.md says: open, run, close and
+# commit, with all attempts. The replies of the SQL functions say what comes next.
+require 'pg_idempotency/base/limits'
+require 'pg_idempotency/exchange/earlier_records'
+require 'pg_idempotency/exchange/steps'
+require 'pg_idempotency/store/retry'
+require 'pg_idempotency/store/store'
+require 'pg_idempotency/transaction/transaction'
+
+class PgIdempotency
+  class KeyedTransaction
+    UNDONE = 'ended with an error, which rolled back a write that it had committed. To keep such ' \
+             'a write, give the route the rule atomic: false, or make it on another ' \
+             'connection.'.freeze
+    NO_STATEMENT = 'ran no statement in its transaction. If it wrote to the database, it used ' \
+                   'another connection, and a retry can write again. With the rule atomic: ' \
+                   'false, the gem watches all connections of the gem pg.'.freeze
+    CUT_OFF = 'lost its connection, and does not run again, because a time limit may have ended ' \
+              'it: idempotency.idle_timeout, idle_in_transaction_session_timeout, ' \
+              'transaction_timeout, or that of a pooler. If so, raise that limit.'.freeze
+    WAIT_BETWEEN_STEPS = 'Or let the controller wait between its steps.'.freeze
+    HOOKS_LOST = 'may have committed, but its hooks did not run.'.freeze
+    SINGLE = 'The handler cannot run again, because the route has the rule single_attempt.'.freeze
+    CHANGED = 'The handler cannot run again, because it has changed a record that was loaded ' \
+              'before it. Load the record in the handler, or give the route the rule atomic: ' \
+              'false.'.freeze
+
+    Attempt = Struct.new(:transaction, :claim, :number, keyword_init: true)
+
+    # reply is the server's last reply, and result comes from the work if it ran. The kinds are:
+    #
+    #   :committed        the work and its result are in the database
+    #   :found_committed  an earlier attempt, whose COMMIT had no reply, has committed both
+    #   :not_stored       the work is rolled back, and the client gets its result
+    #   :replaced         the reply has a response that takes the place of the result
+    #   :skipped          the step is done, and the reply has its result
+    #   :left             the handler has left the transaction for its steps
+    #   :new_principal    the server has added the principal, so the next attempt can claim the key
+    #   :again            another attempt may succeed. error says why, unless the handler caught it
+    Outcome = Struct.new(:kind, :reply, :result, :error, keyword_init: true) do
+      def self.of(reply, result = nil) = new(kind: kind_of(reply), reply: reply, result: result)
+
+      def self.kind_of(reply)
+        case reply.next
+        when 'commit' then :committed
+        when 'committed' then :found_committed
+        when 'skip' then :skipped
+        when 'commit_and_again' then :new_principal
+        when 'again' then :again
+        else reply.status ? :replaced : :not_stored
+        end
+      end
+    end
+
+    # An attempt whose COMMIT had no reply.
+    Doubt = Struct.new(:claim, :result, :hooks, keyword_init: true)
+
+    # request has the members for idempotency_open.
+    def initialize(store, lease, request, events, log, single_attempt:)
+      @store = store
+      @lease = lease
+      @request = request
+      @events = events
+      @log = log
+      @single_attempt = single_attempt
+      @has_run = false
+      @objection = nil # the reason why the work cannot run again
+      @retry = Retry.new
+      @doubt = nil
+      @steps = nil # the Steps of the last run of the handler
+    end
+
+    # Returns an Outcome that is :committed, :found_committed, :not_stored or :replaced.
+    def run_handler(handler)
+      outcome = unless_a_step_ends_it do
+        run(EarlierRecords.of_request(handler.env)) { |attempt| lend_to(handler, attempt) }
+      end
+      outcome.kind == :left ? store_after_steps(outcome.result) : outcome
+    rescue Steps::Refusal => e
+      Outcome.new(kind: :replaced, reply: e.reply)
+    end
+
+    def for_step(name)
+      KeyedTransaction.new(@store, @lease, @request.merge(step: name), @events.of_step(name), @log,
+                           single_attempt: @single_attempt)
+    end
+
+    # The block gets an Attempt, and returns a Response or a Steps::Result. Returns the last
+    # Outcome.
+    def run(earlier_records)
+      attempts do |attempt|
+        raise Exhausted, @objection if @objection
+        raise Exhausted, CHANGED if @has_run && !earlier_records.unchanged?
+
+        @lease.check_session
+        @has_run = true
+        @objection = SINGLE if @single_attempt
+        @events.report(:started)
+        yield attempt
+      end
+    end
+
+    private
+
+    # If a step has ended the request, its exception overrides whatever the handler does afterwards.
+    def unless_a_step_ends_it
+      begin
+        outcome = yield
+      rescue Halt, StandardError
+        raise unless @steps&.ending
+      end
+      raise @steps.ending if @steps&.ending
+
+      outcome
+    end
+
+    def lend_to(handler, attempt)
+      transaction = attempt.transaction
+      @steps = Steps.new(self, transaction, @lease, @log, handler.env)
+      handler.prepare(claim: attempt.claim, attempt: attempt.number, steps: @steps)
+      response = transaction.lend { handler.run }
+      raise @steps.ending if @steps.ending
+
+      @log.warn(NO_STATEMENT) unless response.error? || transaction.used?
+      response
+    end
+
+    # Opens the request again, with attempts of its own, and closes it with this response.
+    def store_after_steps(response)
+      response.effect = true
+      @objection = nil
+      @retry = Retry.new
+      attempts { response }
+    end
+
+    def attempts(&work)
+      loop do
+        outcome = attempt(&work)
+        case outcome.kind
+        when :new_principal then @retry.after_new_principal
+        when :again then again(outcome.error)
+        else return outcome.tap { report(outcome) }
+        end
+      end
+    rescue StandardError
+      @log.error(HOOKS_LOST) if @doubt&.hooks&.any?
+      raise
+    end
+
+    def attempt(&work)
+      transaction = nil
+      begin
+        in_one_piece { transaction = Transaction.new(@lease, @log) }
+        transaction.forget_prepared_statements if @retry.stale_plan?
+        outcome = follow(transaction, &work)
+      ensure
+        finish(transaction) if transaction
+      end
+      @doubt.hooks.after_commit(@events) if outcome.kind == :found_committed
+      @log.warn(UNDONE) if outcome.kind != :again && transaction.undid_a_commit?
+      outcome
+    rescue StandardError => e
+      after_error(e, transaction)
+    end
+
+    # Lets a timeout interrupt the block only while the block waits, such as for PostgreSQL.
+    def in_one_piece(&block) = Thread.handle_interrupt(Object => :on_blocking, &block)
+
+    def follow(transaction, &work)
+      reply = transaction.open(@store, @request, @doubt&.claim)
+      case reply.next
+      when 'run' then run_and_close(transaction, reply.claim, &work)
+      when 'committed' then Outcome.of(reply, @doubt.result)
+      when 'commit_and_again'
+        transaction.commit
+        Outcome.of(reply)
+      else Outcome.of(reply)
+      end
+    end
+
+    def run_and_close(transaction, claim)
+      @doubt&.hooks&.after_lost_commit(@events) # the key is free, so that COMMIT has failed
+      @doubt = nil
+      result = yield Attempt.new(transaction: transaction, claim: claim, number: @retry.attempt)
+      return Outcome.new(kind: :left, result: result) if transaction.state == :left
+      return Outcome.new(kind: :not_stored, result: result) if result.unrouted?
+
+      Outcome.of(close(transaction, claim, result), result)
+    end
+
+    def close(transaction, claim, result)
+      facts = result.facts
+      facts[:sqlstates] = transaction.sqlstates if transaction.sqlstates.any?
+      if result.error?
+        transaction.undo_and_close(@store.close(claim, facts.merge(undone: true), result.content))
+      else
+        facts[:has_effect] = true if transaction.hooks.any?
+        transaction.close(@store.close(claim, facts, result.content))
+      end
+    rescue PG::Error => e
+      if transaction.state == :in_doubt
+        @doubt = Doubt.new(claim: claim, result: result, hooks: transaction.hooks)
+        @events.report(:in_doubt, error: e)
+      end
+      raise
+    ensure
+      is_interrupted = transaction.state == :in_doubt && @doubt.nil?
+      @log.error(HOOKS_LOST) if is_interrupted && transaction.hooks.any?
+    end
+
+    # The connection goes back to the pool before any hook runs.
+    def finish(transaction)
+      in_one_piece { transaction.finish }
+      @store.note_errors(transaction.sqlstates)
+      case transaction.state
+      when :committed then transaction.hooks.after_commit(@events)
+      when :rolled_back then transaction.hooks.after_rollback(@events)
+      end
+    end
+
+    def after_error(error, transaction)
+      raise error if transaction&.state == :left # each step has attempts of its own
+
+      Store.log_missing_grant(error, @lease, @log) if error.equal?(transaction&.call_error)
+      failure = Failure.of(error)
+      if failure && transaction&.cut_off?(failure)
+        @objection = "#{@log.route} #{CUT_OFF} #{remedy_for_time_limit}"
+        return Outcome.new(kind: :again, error: error) # only to ask for the outcome of a COMMIT
+      end
+
+      unless @retry.temporary?(error) || transaction&.replaces_connection?
+        @log.warn(UNDONE) if transaction&.undid_a_commit?
+        raise error
+      end
+
+      Outcome.new(kind: :again, error: error)
+    end
+
+    def remedy_for_time_limit = @request[:step] ? WAIT_BETWEEN_STEPS : Limits::OWN_COMMITS
+
+    # Pauses before the next attempt. If the work cannot run again, an attempt is still needed after
+    # a COMMIT without a reply, only to ask for that COMMIT's outcome.
+    def again(error)
+      raise Exhausted, @objection if @objection && @doubt.nil?
+
+      @retry.pause
+      @events.report(:retried, error: error)
+    rescue Exhausted => e
+      raise e, cause: error # the log shows the cause
+    end
+
+    def report(outcome)
+      case outcome.kind
+      when :committed, :found_committed then @events.report(:stored, status: outcome.result.status)
+      when :not_stored then @events.report(:not_stored, status: outcome.result.status)
+      when :replaced, :skipped then @events.report_reply(outcome.reply)
+      end
+    end
+  end
+end

@@ -1,0 +1,71 @@
+# The options of the middleware and of `idempotent`. An option that is a function gets the Rack
+# environment, which is optional in a controller. Only on_event gets an Event instead.
+#
+#   principal, guest, tenant   functions that return an id or nil, see docs/packages.md
+#   routes                     rules by pattern, or a function that returns the rules or nil
+#   atomic                     false lets handlers commit by themselves; a route's rule overrides it
+#   key_format                 :uuidv7, :uuid or :text; overrides the database's setting key_format
+#   header                     the name of the header with the key, by default Idempotency-Key
+#   connection_class           the class that calls connects_to for the database with the keys
+#   database_timeout           the seconds that the gem waits for the reply to one of its own
+#                              statements, plus any wait for a key; by default 60, and no limit for
+#                              a commit, which may be waiting for a synchronous standby
+#   max_body_values            the most names and values in the JSON of a request with a key, by
+#                              default 3,000,000; the other limits on a body scale with it, see
+#                              client/docs/limits.md
+#   create_principals          with false, unknown users get a 401 and are not added to principals
+#   action                     a function that names the operation, by default its method and path
+#   on_event                   gets each Event of a keyed request: kind, action, status, error
+#                              and detail
+require 'pg_idempotency/exchange/routes'
+require 'pg_idempotency/fingerprint/body_limits'
+
+class PgIdempotency
+  KEY_FORMATS = %w[uuidv7 uuid text].freeze
+  NOT_CHOSEN = 'pg_idempotency runs each request with a key in one transaction, because the ' \
+               'option atomic is not set. An error response then undoes all writes of the ' \
+               'request, even a count of failed logins, and its locks are held until it ' \
+               'responds. Pass atomic: false, and give the rule atomic: true to the routes that ' \
+               'you have checked. Or pass atomic: true to keep one transaction for all ' \
+               'routes.'.freeze
+  UNSET = Object.new.freeze
+  private_constant :KEY_FORMATS, :NOT_CHOSEN, :UNSET
+
+  Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
+                       :on_event, :routes, :header, :atomic, :key_format, :database_timeout,
+                       :max_body_values, keyword_init: true) do
+    # Raises an ArgumentError if an option is missing, unknown or invalid.
+    def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base',
+                create_principals: true, action: nil, on_event: nil, routes: {},
+                header: 'Idempotency-Key', key_format: nil, atomic: true, database_timeout: UNSET,
+                max_body_values: BodyLimits::DEFAULT)
+      unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
+        raise ArgumentError, "header: #{header.inspect} is not the name of a header"
+      end
+      raise ArgumentError, 'atomic has to be true or false' unless [true, false].include?(atomic)
+      unless key_format.nil? || KEY_FORMATS.include?(key_format.to_s)
+        raise ArgumentError, 'key_format has to be :uuidv7, :uuid or :text'
+      end
+      unless max_body_values.is_a?(Integer) && max_body_values.positive?
+        raise ArgumentError, 'max_body_values has to be a positive integer'
+      end
+
+      new(principal: principal, guest: guest, tenant: tenant, connection_class: connection_class,
+          create_principals: create_principals, action: action, on_event: on_event,
+          routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header,
+          atomic: atomic, key_format: key_format&.to_s,
+          database_timeout: seconds_of(database_timeout), max_body_values: max_body_values)
+    end
+
+    def self.seconds_of(timeout)
+      return if timeout.equal?(UNSET)
+      return timeout.to_f if timeout.is_a?(Numeric) && timeout.positive?
+
+      raise ArgumentError, 'database_timeout has to be a positive number of seconds'
+    end
+    private_class_method :seconds_of
+
+    def model = Object.const_get(connection_class.to_s)
+    def pool = model.connection_pool
+  end
+end

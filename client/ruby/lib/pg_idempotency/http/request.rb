@@ -1,0 +1,202 @@
+# Reads the keys and the fingerprint of a Rack request, and restores the request for each attempt.
+require 'tempfile'
+require 'pg_idempotency/base/compat'
+require 'pg_idempotency/base/keys'
+require 'pg_idempotency/fingerprint/content_encoding'
+require 'pg_idempotency/fingerprint/fingerprint'
+require 'pg_idempotency/fingerprint/older_fingerprint'
+require 'pg_idempotency/http/form'
+
+class PgIdempotency
+  class Request
+    USUAL_HEADER = 'Idempotency-Key'.freeze
+    CONSUMED = 'An earlier middleware has read the body of the request, and the server cannot ' \
+               'rewind it. Put Rack::RewindableInput::Middleware before that middleware.'.freeze
+
+    # Makes text that JSON in PostgreSQL can hold: UTF-8 without NUL.
+    def self.text(value) = value.to_s.dup.force_encoding(Encoding::UTF_8).scrub.tr("\0", "\uFFFD")
+
+    # The name of a header in the Rack environment.
+    def self.variable_of(header) = "HTTP_#{header.upcase.tr('-', '_')}"
+
+    attr_reader :env
+
+    def initialize(env, header, max_body_values = BodyLimits::DEFAULT)
+      @env = env
+      @limits = BodyLimits.new(max_body_values)
+      @header = Request.variable_of(header)
+      @original = nil
+      @session = nil
+      @restore_cookies = nil
+      @is_partial = false
+    end
+
+    def key? = !header_key.nil? || form_key?
+    def path = Compat.sent_path(@env)
+    def default_action = "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}"
+
+    def form_key?
+      !form_keys.empty?
+    rescue TooLarge
+      true
+    end
+
+    def correlation_id
+      @correlation_id ||=
+        Request.text(@env['HTTP_CORRELATION_ID'] || Compat.request_id(@env) || SecureRandom.uuid)
+    end
+
+    # The members for Store.open_with that come from the client. Raises TooLarge.
+    def members(ignored_fields)
+      raise TooLarge if too_long?
+      raise CONSUMED if consumed?
+
+      copy_input(limit: Input::LENGTH_MAX)
+      keys = form_keys.map { |key| Keys.passable(key) }
+      fingerprint, *older = fingerprints(ignored_fields)
+      by_script = keys.any? && Form.by_script?(@env)
+      @is_partial = misses_bytes?
+      @body = nil # the handler needs the memory
+      @env['rack.input']&.rewind
+      { key: header_key && Keys.passable(header_key),
+        form_keys: keys.presence,
+        by_script: (true if by_script),
+        fingerprint: fingerprint,
+        older_fingerprints: older.presence,
+        # The server replaces a script's draft instead of refusing its key, which repeats its write.
+        holds_back_older: (true if ignored_fields.present? && older.any? && !by_script),
+        correlation_id: correlation_id }
+    end
+
+    # Whether the fingerprint that members has computed may lack a part of the body.
+    def partial? = @is_partial
+
+    # Call reset before each run of the handler, which then gets the request as the client sent it.
+    def reset
+      return restore if @original
+
+      @session = session_values.deep_dup
+      @restore_cookies = Compat.save_cookies(@env)
+      @original = @env.dup
+    end
+
+    def session_changed? = session_values != @session
+
+    # The block can read the body, and the next reader still gets all of it.
+    def lend_input
+      input
+      yield
+    ensure
+      @env['rack.input'].try(:rewind)
+    end
+
+    # For a response that does not come from the handler. Skips the session's cookie, which could
+    # replace the cookie of the first response.
+    def forget_handler
+      restore if @original
+      @env['rack.session.options'][:skip] = true if @env['rack.session.options']
+    end
+
+    private
+
+    # Loads only a copy of the session, because Rack sends the cookie of a loaded session again,
+    # which can undo a logout in another request.
+    def session_values = @env['rack.session']&.dup&.to_hash
+
+    def header_key = @env[@header]
+    def too_long? = @env['CONTENT_LENGTH'].to_i > Input::LENGTH_MAX
+    def body = @body ||= body_from(-> { input })
+
+    def body_from(rewound, ignored_fields = [])
+      Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields, limits: @limits)
+    end
+
+    def fingerprint_of(body)
+      Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", body.covered)
+    end
+
+    # The first fingerprint is stored. The others match keys in older formats, or from before
+    # the route had ignored fields.
+    def fingerprints(ignored_fields)
+      as_sent = [fingerprint_of(body), OlderFingerprint.of(@env, body)]
+      if ignored_fields.present?
+        as_sent.unshift(fingerprint_of(body_from(-> { input }, ignored_fields)))
+      end
+      (decoded_fingerprints(ignored_fields) + as_sent).uniq
+    end
+
+    def decoded_fingerprints(ignored_fields)
+      encoding = @env['HTTP_CONTENT_ENCODING'] or return []
+      decoded = ContentEncoding.decode(encoding, Input.new(-> { input })) or return []
+      [ignored_fields.to_a, []].uniq.map do |fields|
+        fingerprint_of(body_from(-> { StringIO.new(decoded) }, fields))
+      end
+    end
+
+    def form_keys
+      @form_keys ||= begin
+        values = body.form? ? field_values : []
+        values.map(&:to_s).reject(&:empty?).uniq
+      end
+    end
+
+    def field_values
+      return [Compat.parsed_form(@env)[Form::FIELD]] if consumed?
+
+      begin
+        body.values_of(Form::FIELD, is_too_long: too_long?)
+      ensure
+        @env['rack.input'].try(:rewind)
+      end
+    end
+
+    def consumed?
+      stream = @env['rack.input']
+      body.form? && stream && !stream.respond_to?(:rewind) && Compat.parsed_form(@env).present?
+    end
+
+    # Earlier code can have read from an input that does not go back, or have put another in its
+    # place. A body in chunks has no length to compare, but its form may have been parsed.
+    def misses_bytes?
+      return body.length < @env['CONTENT_LENGTH'].to_i if @env['CONTENT_LENGTH']
+
+      body.form? && body.length.zero? && Compat.parsed_fields(@env).present?
+    end
+
+    # The body from its start. Rack 3 allows a request without an input.
+    def input
+      copy_input
+      @env['rack.input']&.tap(&:rewind) || StringIO.new
+    end
+
+    # Copies the input to a file if it can be read only once, as Rack 3 allows. Only a keyed request
+    # has a limit.
+    def copy_input(limit: Float::INFINITY)
+      stream = @env['rack.input']
+      return if stream.nil? || stream.respond_to?(:rewind)
+
+      file = Tempfile.new('pg_idempotency', binmode: true).tap(&:unlink)
+      (@env['rack.tempfiles'] ||= []) << file
+      @env['rack.response_finished']&.push(->(*) { file.close })
+      while (chunk = stream.read(Input::CHUNK_SIZE))
+        raise TooLarge if file.pos + chunk.bytesize > limit
+
+        file.write(chunk)
+      end
+      raise CONSUMED if file.pos.zero? && @env['CONTENT_LENGTH'].to_i.positive?
+
+      @env['rack.input'] = file
+    end
+
+    def restore
+      Compat.forget_parsed_request(@env.replace(@original))
+      @env['rack.input']&.rewind
+      @restore_cookies.call
+      session = @env['rack.session']
+      return unless session && session_changed?
+
+      session.clear
+      session.update(@session.deep_dup)
+    end
+  end
+end

@@ -1,0 +1,175 @@
+# Builds the calls of the SQL functions, such as idempotency_open, and reads their replies.
+require 'json'
+require 'pg_idempotency/base/failure'
+require 'pg_idempotency/store/check_statements'
+require 'pg_idempotency/store/driver'
+require 'pg_idempotency/store/turns'
+
+class PgIdempotency
+  # A Store stands for the installed functions and tables in the database of one connection pool.
+  class Store
+    NEEDED_VERSION = '2.0'.freeze
+    NEEDS_UPDATE = "This gem needs pg_idempotency #{NEEDED_VERSION} or later, but %<found>s. To " \
+                   'install or update it, run "rails generate pg_idempotency:install" and ' \
+                   '"rails db:migrate", or "pg_idempotency setup DATABASE", or call ' \
+                   'PgIdempotency.install(connection) in a migration.'.freeze
+    MISSING = 'its functions are missing in this database, or are those of version 1.0'.freeze
+    NOT_GRANTED = 'The role %<role>s may not use pg_idempotency (%<message>s). Run as an ' \
+                  'administrator: GRANT idempotency_app TO %<role>s; If that role was created ' \
+                  'after the installation, install again, which grants its privileges.'.freeze
+    # A schema that the role may not use comes last. Its first use then fails with 42501, so a
+    # missing grant does not look like a missing installation. An installation that is too old can
+    # lack idempotency_open, and still tell us its version.
+    FIND_SCHEMA = <<~SQL.freeze
+      SELECT pronamespace::regnamespace::text
+      FROM pg_catalog.pg_proc
+      WHERE proname IN ('idempotency_open', 'idempotency_version')
+      ORDER BY proname = 'idempotency_open' DESC,
+        pg_catalog.has_schema_privilege(pronamespace, 'USAGE') DESC,
+        pg_catalog.pg_function_is_visible(oid) DESC,
+        pronamespace::regnamespace::text = 'idempotency' DESC
+      LIMIT 1
+    SQL
+    REPLY = 'SELECT next, status::text, headers::text, body, claim::text'.freeze
+    FIRST_USE = Mutex.new
+
+    Claim = Struct.new(:json, :principal_id, :key, :attempt, :takeover_seconds,
+                       keyword_init: true) do
+      def self.parse(json)
+        members = JSON.parse(json)
+        new(json: json, principal_id: members['principal_id'], key: members['key'],
+            attempt: members['attempt'], takeover_seconds: members['takeover_seconds'])
+      end
+    end
+
+    # The row that idempotency_open and idempotency_close return.
+    Reply = Struct.new(:next, :status, :headers, :body, :claim, keyword_init: true) do
+      def self.of(row)
+        new(next: Driver.text(row['next']),
+            status: row['status']&.to_i,
+            headers: row['headers'] ? JSON.parse(Driver.text(row['headers'])) : {},
+            body: row['body'],
+            claim: row['claim'] && Claim.parse(Driver.text(row['claim'])))
+      end
+
+      def replay? = self.next == 'skip' || headers.key?('Idempotent-Replay')
+
+      # The code of the server's problem, or nil if the reply has no response of that kind.
+      def problem_code
+        return unless status && body && !replay? && %w[send wait watch].include?(self.next)
+
+        JSON.parse(body)['code']
+      end
+
+      # Whether the key belongs to another request. The status of that problem is a setting.
+      def reuse? = self.next == 'send' && problem_code == 'idempotency_key_reuse'
+    end
+
+    # Yields the members for idempotency_open and whether this is the second call, and returns the
+    # block's last Reply. Older fingerprints cover a route's ignored fields, so they could reveal a
+    # card number in PostgreSQL's log. The server gets those only after it has refused the key.
+    def self.open_with(request)
+      return yield request, false unless request[:holds_back_older]
+
+      members = request.except(:holds_back_older)
+      reply = yield members.except(:older_fingerprints), false
+      reply.reuse? ? yield(members, true) : reply
+    end
+
+    # Looks for the functions once per pool. Raises an error that says what to do if they are
+    # missing or too old. The next call then looks again, so an update needs no restart.
+    def self.of(lease, log)
+      pool = lease.pool
+      return pool.idempotency_store if pool.idempotency_store
+
+      store = new(lease.driver(log))
+      FIRST_USE.synchronize { pool.idempotency_store ||= store }
+    rescue PG::Error => e
+      log_missing_grant(e, lease, log)
+      lease.discard_if_lost
+      raise
+    ensure
+      lease.release
+    end
+
+    # Logs the remedy if the error is a missing privilege. Pass only errors of our own statements,
+    # after their transaction has ended.
+    def self.log_missing_grant(error, lease, log)
+      failure = Failure.of(error)
+      log.error(format(NOT_GRANTED, role: lease.role, message: failure.message)) if failure&.denied?
+    end
+
+    # The turns of the requests that this process runs in this database.
+    attr_reader :turns
+
+    # The URL for the member type of a problem. {code} in it stands for the problem's code.
+    attr_reader :error_url
+
+    def initialize(driver)
+      @schema = driver.value(FIND_SCHEMA) or raise format(NEEDS_UPDATE, found: MISSING)
+      check_version(driver)
+      @turns = Turns.new(driver.value(<<~SQL).to_f)
+        SELECT extract(epoch FROM coalesce(
+          nullif(pg_catalog.current_setting('lock_timeout')::interval, '0'),
+          #{@schema}.idempotency_setting('wait_timeout')::interval))::text
+      SQL
+      @error_url = driver.value("SELECT #{@schema}.idempotency_setting('error_url')")
+      fetch_checks(driver)
+    end
+
+    # Returns the CheckStatements. Call checks under the role of the service, because only that role
+    # can fetch them.
+    def checks(driver)
+      fetch_checks(driver) if @may_be_outdated
+      @checks
+    end
+
+    # Takes the SQLSTATEs of a request's failed statements, to learn when to fetch the checks again.
+    def note_errors(sqlstates)
+      @may_be_outdated = true if (sqlstates & CheckStatements::OUTDATED).any?
+    end
+
+    # The seconds for which a statement may wait in PostgreSQL for a key that is in use.
+    def key_wait = turns.longest_wait
+
+    # An expression for whether the database may have a deferrable constraint other than ours.
+    def deferrable_text = "#{@schema}.idempotency_has_deferrable()"
+
+    # The call of idempotency_open. columns are further expressions to select beside those of the
+    # Reply.
+    def open(request, previous, *columns)
+      Driver::Statement.new("#{[REPLY, *columns].join(', ')} FROM " \
+                            "#{@schema}.idempotency_open($1, $2)",
+                            [JSON.generate(request), previous&.json])
+    end
+
+    def close(claim, response, body)
+      Driver::Statement.new("#{REPLY} FROM #{@schema}.idempotency_close($1, $2, $3)",
+                            [claim.json, JSON.generate(response), { value: body, format: 1 }])
+    end
+
+    # The call of idempotency_mark. It has no parameters, so that it can travel in one text with the
+    # COMMIT of a handler.
+    def mark_text(claim, always: false, lock_timeout: nil)
+      ids = [claim.principal_id, claim.key, claim.attempt].map { |uuid| "'#{uuid}'" }
+      if lock_timeout
+        setting = " FROM pg_catalog.set_config('lock_timeout', '#{lock_timeout}', true)"
+      end
+      "SELECT #{@schema}.idempotency_mark(#{ids.join(', ')}, #{always})#{setting}"
+    end
+
+    private
+
+    def check_version(driver)
+      version = driver.value("SELECT #{@schema}.idempotency_version()")
+      return if Gem::Version.new(version) >= Gem::Version.new(NEEDED_VERSION)
+
+      raise format(NEEDS_UPDATE, found: "this database has version #{version}")
+    end
+
+    def fetch_checks(driver)
+      @checks = CheckStatements.fetch(driver, @schema)
+      @may_be_outdated = false
+    end
+  end
+end
