@@ -73,7 +73,7 @@ class Signature
   # Both lists have the kinds of Method#parameters. Only the name of a keyword matters to a caller.
   def parameters_in_code(label, method)
     parameters = method.parameters
-    options = PgIdempotency::Options.method(:of).parameters
+    options = PgIdempotency.const_get(:Options).method(:of).parameters
     if WITH_OPTIONS.include?(label)
       parameters = parameters.reject { |kind, _| kind == :keyrest } | options
     end
@@ -95,7 +95,7 @@ class Signature
   def differences_in_rules
     name = RBS::TypeName.new(namespace: RBS::Namespace.parse('::PgIdempotency'), name: :rule)
     declared = @builder.expand_alias1(name).types.map(&:literal).sort
-    actual = PgIdempotency::Routes::Rules.members.sort
+    actual = PgIdempotency.const_get(:Routes)::Rules.members.sort
     if declared == actual
       []
     else

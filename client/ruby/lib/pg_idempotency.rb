@@ -22,6 +22,9 @@ require 'pg_idempotency/store/installation'
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
+  # The public constants are those in sig/pg_idempotency.rbs, and those that Rails loads.
+  private_constant(*(constants - %i[Context Controller Event Field InstallGenerator Railtie]))
+
   # Installs or updates the SQL functions and tables, in the caller's transaction if there is one.
   # An existing installation stays in its schema. If the database is not PostgreSQL, install only
   # prints a warning. Call install in a migration:

@@ -28,7 +28,7 @@ class BodyLimitsTest < RequestTest
       count = text.gsub(/"(?:\\.|[^"])*"/, '').count('[{,:')
       assert_equal covered(text, 3_000_000), covered(text, count)
       assert_equal "#{text}\n#{text}".b, covered("#{text}\n#{text}", count)
-      assert_raises(PgIdempotency::TooLarge, text) { covered(text, count - 1) }
+      assert_raises(Internal::TooLarge, text) { covered(text, count - 1) }
     end
   end
 
@@ -63,8 +63,8 @@ class BodyLimitsTest < RequestTest
   end
 
   def covered(text, max_body_values)
-    limits = PgIdempotency::BodyLimits.new(max_body_values)
-    PgIdempotency::Body.new('text/plain', -> { StringIO.new(text) }, limits: limits).covered
+    limits = Internal::BodyLimits.new(max_body_values)
+    Internal::Body.new('text/plain', -> { StringIO.new(text) }, limits: limits).covered
   end
 
   def random_text(random) = '[]{},:"\\aé'.chars.sample(random.rand(5), random: random).join

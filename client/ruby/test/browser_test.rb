@@ -64,7 +64,7 @@ class BrowserTest < RequestTest
     JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors/scripts.json')))['requests']
         .each do |vector|
       env = vector['headers'].transform_keys { |name| "HTTP_#{name.upcase.tr('-', '_')}" }
-      assert_equal vector['by_script'], PgIdempotency::Form.by_script?(env), vector['name']
+      assert_equal vector['by_script'], Internal::Form.by_script?(env), vector['name']
     end
   end
 

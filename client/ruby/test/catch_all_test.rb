@@ -36,8 +36,8 @@ class CatchAllTest < RequestTest
 
   def test_endless_pages_get_a_limited_number_of_lines
     ('aa'..'zz').first(300).each { |page| visit("/pages/#{page}") }
-    limit = PgIdempotency::Log::PAGES_MAX
-    assert_equal [limit, limit + 1], [PgIdempotency::Log::WARNED_PAGES.size, log.lines.size]
+    limit = Internal::Log::PAGES_MAX
+    assert_equal [limit, limit + 1], [Internal::Log::WARNED_PAGES.size, log.lines.size]
   end
 
   private

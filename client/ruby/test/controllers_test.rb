@@ -24,7 +24,7 @@ class ControllersTest < RequestTest
       request.env['test.trace'] << :rescued
       raise error
     end
-    rescue_from(PgIdempotency::Refused, ActiveRecord::SerializationFailure) do |error|
+    rescue_from(Internal::Refused, ActiveRecord::SerializationFailure) do |error|
       render plain: error.message, status: 500
     end
 

@@ -106,6 +106,6 @@ class DeferredTest < RequestTest
     end
     'ok'
   rescue ActiveRecord::StatementInvalid => e
-    PgIdempotency::Failure.of(e).sqlstate
+    Internal::Failure.of(e).sqlstate
   end
 end

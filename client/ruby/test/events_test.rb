@@ -66,7 +66,7 @@ class EventsTest < RequestTest
     a_doomed_step: ['/payments', 42, proc { step('a') { sql('COMMIT') } }] }
     .each do |name, (path, user, handler)|
     define_method("test_#{name}_is_one_failure") do
-      error = assert_raises(TypeError, PgIdempotency::Refused) do
+      error = assert_raises(TypeError, Internal::Refused) do
         post(path, app: @app, user: user, &handler)
       end
       failures = @events.select { |event| event.kind == :failed }

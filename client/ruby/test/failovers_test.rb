@@ -90,7 +90,7 @@ class FailoversTest < OwnCommitsCase
     with_database(username: 'rotated') do
       own do
         ActiveRecord::Base.establish_connection(adapter: 'postgresql', database: 'shop')
-        PgIdempotency::Current.with(nil) { observer.exec('DROP ROLE rotated') }
+        Internal::Current.with(nil) { observer.exec('DROP ROLE rotated') }
       end
       assert_equal %w[completed], observe('SELECT state FROM idempotency_keys')
     end
@@ -107,7 +107,7 @@ class FailoversTest < OwnCommitsCase
     with_database do
       OBSERVER.exec('BEGIN')
       assert_equal 201, own(app: impatient(atomic: false)) {
-        add('a') && PgIdempotency::Current.with(nil) { OBSERVER.exec('LOCK idempotency_keys') }
+        add('a') && Internal::Current.with(nil) { OBSERVER.exec('LOCK idempotency_keys') }
       }.status
     ensure
       OBSERVER.exec('ROLLBACK')
@@ -131,7 +131,7 @@ class FailoversTest < OwnCommitsCase
   def impatient(**options) = routes_with(database_timeout: TIMEOUT, **options)
 
   def with_read_only_session
-    sleep(0.05) until PgIdempotency::ReadOnly.may_discard?
+    sleep(0.05) until Internal::ReadOnly.may_discard?
     with_database { yield Item.connection.tap { |adapter| adapter.execute(TURN_READ_ONLY) } }
   end
 

@@ -5,6 +5,7 @@ require 'minitest/autorun'
 require 'pg_idempotency/fingerprint/fingerprint'
 require 'shellwords'
 require 'stringio'
+require_relative 'support/internal'
 require_relative 'support/random_requests'
 require_relative 'support/reporter'
 require_relative 'support/server'
@@ -74,10 +75,10 @@ class FingerprintTest < Minitest::Test
 
   def vectors(name) = JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors', name)))
   def bytes(digits) = [digits].pack('H*')
-  def fingerprint(...) = PgIdempotency::Fingerprint.of(...)
+  def fingerprint(...) = Internal::Fingerprint.of(...)
 
   def covered(type, body, ignore = [], stream = StringIO)
-    PgIdempotency::Body.new(type, -> { stream.new(body) }, ignored_fields: ignore).covered
+    Internal::Body.new(type, -> { stream.new(body) }, ignored_fields: ignore).covered
   end
 
   # One shell starts the tool for all of them, because a fork of this process is expensive.

@@ -8,7 +8,7 @@ class Format2Test < RequestTest
   def setup
     super
     keys = ROWS[/^COPY idempotency_keys FROM stdin;\n(.*?)^\\\.$/m, 1].lines
-    principal = PgIdempotency::Keys.derived('user', 'rails')
+    principal = Internal::Keys.derived('user', 'rails')
     OBSERVER.exec("INSERT INTO principals VALUES ('#{principal}') ON CONFLICT DO NOTHING")
     OBSERVER.copy_data('COPY idempotency_keys FROM STDIN') do
       keys.grep(/\A#{principal}/).each { |row| OBSERVER.put_copy_data(row) }

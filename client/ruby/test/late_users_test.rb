@@ -10,7 +10,7 @@ class LateUsersTest < RequestTest
 
   class RepairedController < EarlyController
     before_action(&SIGN_IN)
-    class_eval(PgIdempotency::MissingUser::MOVE_LINE[/idempotent principal.*}/])
+    class_eval(Internal::MissingUser::MOVE_LINE[/idempotent principal.*}/])
 
     private
 

@@ -30,7 +30,7 @@ class LogTest < RequestTest
   def test_warnings_take_bounded_memory
     app = rack_app
     ('aaa'..'czz').each { |name| post("/#{name}", app: app, user: nil) }
-    assert_operator PgIdempotency::Log::WARNED.size, :<=, 1000
+    assert_operator Internal::Log::WARNED.size, :<=, 1000
   end
 
   def test_a_path_cannot_begin_a_line
@@ -83,7 +83,7 @@ class LogTest < RequestTest
   end
 
   def test_the_start_warns_once_until_atomic_is_chosen
-    PgIdempotency::Log::WARNED_AT_START.clear
+    Internal::Log::WARNED_AT_START.clear
     [true, false].each { |choice| rack_app(atomic: choice) }
     assert_empty log
     2.times { rack_app }
@@ -91,7 +91,7 @@ class LogTest < RequestTest
   end
 
   def test_the_line_in_a_controller_warns_when_it_is_declared
-    PgIdempotency::Log::WARNED_AT_START.clear
+    Internal::Log::WARNED_AT_START.clear
     Class.new(ItemsController) { idempotent principal: -> { 1 } }
     assert_includes log, 'atomic is not set'
   end

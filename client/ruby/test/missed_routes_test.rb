@@ -133,11 +133,11 @@ class MissedRoutesTest < RequestTest
 
   # Other tests have passed options of all kinds to the gem in this process.
   def forget_options
-    [PgIdempotency::MissedRoutes::HEADERS, PgIdempotency::MissedRoutes::ROUTES].each(&:clear)
+    [Internal::MissedRoutes::HEADERS, Internal::MissedRoutes::ROUTES].each(&:clear)
   end
 
   def visit(path, app: ROUTES, env: {}, **request, &handler)
     env = { 'action_dispatch.routes' => ROUTES }.merge(env)
-    post(path, app: PgIdempotency::MissedRoutes.new(app), env: env, **request, &handler)
+    post(path, app: Internal::MissedRoutes.new(app), env: env, **request, &handler)
   end
 end

@@ -20,7 +20,7 @@ class OwnCommitsCrashTest < OwnCommitsCase
     self.table_name = 'items'
   end
 
-  class SlowAttemptsWithClock < PgIdempotency::OwnCommits::SlowAttempts
+  class SlowAttemptsWithClock < Internal::OwnCommits::SlowAttempts
     attr_writer :now
 
     def now = @now || 0
@@ -55,7 +55,7 @@ class OwnCommitsCrashTest < OwnCommitsCase
     a_job: proc { Job.perform_later },
     a_request_of_the_handler: proc do
       app = PgIdempotency.new(->(_) { [201, {}, []] }, principal: ->(_) { 7 }, atomic: false)
-      Rack::MockRequest.new(app).post('/', 'HTTP_IDEMPOTENCY_KEY' => PgIdempotency::Keys.random)
+      Rack::MockRequest.new(app).post('/', 'HTTP_IDEMPOTENCY_KEY' => Internal::Keys.random)
     end
   }.each do |name, work|
     define_method("test_#{name}_after_a_lost_commit_makes_the_outcome_unknown") do
@@ -112,7 +112,7 @@ class OwnCommitsCrashTest < OwnCommitsCase
 
   # The test would last an hour if the retry waited.
   def test_a_retry_does_not_wait_for_an_attempt_that_began_before_this_process
-    loaded_at = PgIdempotency::OwnCommits::Claims::LOADED_AT
+    loaded_at = Internal::OwnCommits::Claims::LOADED_AT
     seconds = Process.clock_gettime(Process::CLOCK_MONOTONIC) - loaded_at + 1
     send_retry = lambda do
       OBSERVER.exec("UPDATE idempotency_keys SET created_at = now() - interval '#{seconds} s'")
@@ -120,7 +120,7 @@ class OwnCommitsCrashTest < OwnCommitsCase
     end
     response = nil
     with_database(variables: { lock_timeout: '1h', 'idempotency.takeover_after': '1h' }) do
-      own { response = PgIdempotency::Current.with(nil, &send_retry) }
+      own { response = Internal::Current.with(nil, &send_retry) }
     end
     assert_equal %w[request_in_progress 1], [code_of(response), response['Retry-After']]
     assert_match(/began before this process/, log)
@@ -152,7 +152,7 @@ class OwnCommitsCrashTest < OwnCommitsCase
   def losing_commit(**request, &handler)
     own(**request) do
       instance_exec(&handler)
-      PgIdempotency::Current.with(nil) { OBSERVER.exec(LOSE_COMMIT) }
+      Internal::Current.with(nil) { OBSERVER.exec(LOSE_COMMIT) }
     end
   end
 end

@@ -73,7 +73,7 @@ class OwnCommitsLogTest < OwnCommitsCase
   end
 
   def test_the_temporary_errors_are_those_of_the_server
-    pattern = PgIdempotency::OwnCommits::Attempt::TEMPORARY.source[/\(.*\)/]
+    pattern = Internal::OwnCommits::Attempt::TEMPORARY.source[/\(.*\)/]
     assert_includes File.read(File.join(Server::ROOT, 'sql/end_attempt.sql')), %("^#{pattern}$")
   end
 end

@@ -61,7 +61,7 @@ class OwnCommitsMarksTest < OwnCommitsCase
         driver.copy_data('COPY items (name) FROM STDIN') { driver.put_copy_data("a\n") }
       end
     end,
-    a_pipeline: proc { PgIdempotency::Driver.new(raw).batch(INSERT) { nil } },
+    a_pipeline: proc { Internal::Driver.new(raw).batch(INSERT) { nil } },
     a_thread: proc { Thread.new { Item.connection_pool.with_connection { add('a') } }.join },
     a_fiber: proc { Enumerator.new { |values| values << add('a') }.next },
     another_pool: proc { OtherPool.create!(name: 'a') },

@@ -55,7 +55,7 @@ class OwnCommitsRandomTest < OwnCommitsCase
   end
 
   def test_the_judge_finds_a_watcher_that_misses_statements_outside_of_transactions
-    kinds = PgIdempotency::OwnCommits::StatementKind
+    kinds = Internal::OwnCommits::StatementKind
     original = kinds.method(:of)
     with_database(min_messages: 'error') do
       kinds.stub(

@@ -34,7 +34,7 @@ class RoundTripsTest < OwnCommitsCase
 
     define_method("test_a_handler_#{name}_goes_on_after_it_has_cancelled_a_slow_query") do
       is_sleeping = lambda do
-        PgIdempotency::Current.with(nil) do
+        Internal::Current.with(nil) do
           observe("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'").any?
         end
       end
@@ -90,7 +90,7 @@ class RoundTripsTest < OwnCommitsCase
       2.times do
         file.truncate(0)
         response = post(path, key: key && new_key) do
-          driver = PgIdempotency::Compat.raw_connection_of(Item.connection)
+          driver = Internal::Compat.raw_connection_of(Item.connection)
           driver.trace(file)
           instance_exec(&handler)
           driver.untrace

@@ -48,9 +48,9 @@ class RouteNamesTest < RequestTest
       define_method("test_#{expected}_has_one_name_before_and_after_the_router") do
         paths.each do |path|
           env = environment(path, prefix)
-          before = PgIdempotency::Log.new(env).route
+          before = Internal::Log.new(env).route
           assert_equal 201, Site.call(env).first
-          assert_equal [expected] * 2, [before, PgIdempotency::Log.new(env).route], path
+          assert_equal [expected] * 2, [before, Internal::Log.new(env).route], path
         end
       end
 
@@ -69,24 +69,24 @@ class RouteNamesTest < RequestTest
 
   def test_a_path_that_a_middleware_has_rewritten_is_named_as_the_client_sent_it
     env = environment('/orders', '').merge('REQUEST_URI' => '/old/7/purchases')
-    assert_equal 'POST /old/*/purchases', PgIdempotency::Log.new(env).route
+    assert_equal 'POST /old/*/purchases', Internal::Log.new(env).route
   end
 
   def test_a_prefix_that_a_middleware_has_moved_keeps_the_route
     env = environment('/people/@a', '/12').merge(Site.routes.env_key => '')
-    assert_equal 'POST /*/people/:name', PgIdempotency::Log.new(env).route
+    assert_equal 'POST /*/people/:name', Internal::Log.new(env).route
   end
 
   def test_a_star_in_an_unknown_path_gives_a_valid_pattern
     env = environment('/a*b/c/d', '')
-    assert requires_key?(PgIdempotency::Log.new(env).route, env)
+    assert requires_key?(Internal::Log.new(env).route, env)
   end
 
   def test_a_path_that_is_no_valid_text_has_a_name
     env = environment('/', '').merge(
       'PATH_INFO' => "/no/such/\xFF".b, 'REQUEST_URI' => "/no/such/\xFF".b
     )
-    assert_match %r{\APOST /no/such/}, PgIdempotency::Log.new(env).route
+    assert_match %r{\APOST /no/such/}, Internal::Log.new(env).route
   end
 
   private

@@ -5,6 +5,7 @@
 $LOAD_PATH.unshift(File.expand_path('../lib', __dir__))
 require 'logger'
 require 'minitest/autorun'
+require_relative 'support/internal'
 require_relative 'support/manual'
 require_relative 'support/reporter'
 require_relative 'support/server'
@@ -25,8 +26,8 @@ class RequestTest < Minitest::Test
   def setup
     OBSERVER.exec('DELETE FROM items; DELETE FROM idempotency_keys')
     Shop::LOG.string = +''
-    PgIdempotency::Log::WARNED.clear
-    PgIdempotency::Log::WARNED_PAGES.clear
+    Internal::Log::WARNED.clear
+    Internal::Log::WARNED_PAGES.clear
   end
 
   def teardown
@@ -37,7 +38,7 @@ class RequestTest < Minitest::Test
 
   private
 
-  def new_key = PgIdempotency::Keys.random
+  def new_key = Internal::Keys.random
   def log = Shop::LOG.string
 
   # The first column of a query on another connection, which sees only committed rows.

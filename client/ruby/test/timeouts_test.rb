@@ -136,7 +136,7 @@ class TimeoutsTest < RequestTest
           nil
         end
         may_go_on.push(true)
-        assert_kind_of PgIdempotency::Halt, timeout.thread.value
+        assert_kind_of Internal::Halt, timeout.thread.value
         assert_outcome(201, %w[a], post(key: key) { add('a') })
         assert_includes log, 'POST /items: was still running'
       end

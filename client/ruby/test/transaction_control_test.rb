@@ -41,7 +41,7 @@ class TransactionControlTest < RequestTest
   def test_the_scanner_passes_the_vectors
     JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors/sql_text.json')))['texts']
         .each do |vector|
-      assert_equal !vector['control'].nil?, PgIdempotency::SqlText.control?(vector['sql']),
+      assert_equal !vector['control'].nil?, Internal::SqlText.control?(vector['sql']),
                    vector['name']
     end
   end

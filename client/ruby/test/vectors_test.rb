@@ -4,12 +4,12 @@ require_relative 'test_helper'
 class VectorsTest < RequestTest
   def test_derived_keys
     assert_vectors('keys', 'derived', 'key') do |vector|
-      PgIdempotency::Keys.derived(*vector['parts'])
+      Internal::Keys.derived(*vector['parts'])
     end
   end
 
   def test_the_ids_of_users
-    assert_vectors('keys', 'users', 'user') { |vector| PgIdempotency::Keys.user(vector['id']) }
+    assert_vectors('keys', 'users', 'user') { |vector| Internal::Keys.user(vector['id']) }
   end
 
   def test_the_principals_of_users
@@ -28,25 +28,25 @@ class VectorsTest < RequestTest
 
   def test_the_keys_in_headers
     assert_vectors('keys', 'headers', 'key') do |vector|
-      PgIdempotency::Keys.passable(vector['header'].encode('ISO-8859-1'))
+      Internal::Keys.passable(vector['header'].encode('ISO-8859-1'))
     end
   end
 
   def test_local_settings
     assert_vectors('local_state', 'settings', 'local') do |vector|
-      PgIdempotency::SqlText.settings(vector['sql']).select(&:local).map(&:name)
+      Internal::SqlText.settings(vector['sql']).select(&:local).map(&:name)
     end
   end
 
   def test_statements_that_only_set
     assert_vectors('local_state', 'settings', 'only_sets') do |vector|
-      PgIdempotency::SqlText.only_sets?(vector['sql'])
+      Internal::SqlText.only_sets?(vector['sql'])
     end
   end
 
   def test_advisory_locks
     vectors('local_state', 'locks').each do |vector|
-      locks = PgIdempotency::AdvisoryLocks.new
+      locks = Internal::AdvisoryLocks.new
       locks.see(vector['sql'])
       assert_equal vector['takes'] || vector['releases'], locks.changed?, vector['name']
     end
@@ -54,7 +54,7 @@ class VectorsTest < RequestTest
 
   def test_problems
     vectors('responses', 'problems').each do |vector|
-      status, headers, body = PgIdempotency::Response.problem(vector['code'].to_sym, 'id').to_a
+      status, headers, body = Internal::Response.problem(vector['code'].to_sym, 'id').to_a
       assert_equal vector.values_at('status', 'retry_after'), [status, headers['Retry-After']]
       assert_equal vector.slice('code', 'status', 'title'),
                    JSON.parse(body.first).slice('code', 'status', 'title')
@@ -63,13 +63,13 @@ class VectorsTest < RequestTest
 
   def test_pages
     assert_vectors('responses', 'pages', 'heading') do |vector|
-      PgIdempotency::Form.page(vector['code'])&.slice(%r{<h1>(.*)</h1>}, 1)
+      Internal::Form.page(vector['code'])&.slice(%r{<h1>(.*)</h1>}, 1)
     end
   end
 
   def test_secrets
     vectors('responses', 'secrets').each do |vector|
-      response = PgIdempotency::Response.new(201, vector['headers'], vector['body'])
+      response = Internal::Response.new(201, vector['headers'], vector['body'])
       response.secret = true
       passed = [response.facts[:headers].transform_keys(&:downcase), response.facts[:resource_id],
                 response.content]
@@ -79,7 +79,7 @@ class VectorsTest < RequestTest
 
   def test_text_in_the_log
     vectors('log_text', 'texts').each do |vector|
-      line = PgIdempotency::Log.printable(vector['text'])
+      line = Internal::Log.printable(vector['text'])
       vector['kept'].each { |text| assert_includes line, text, vector['name'] }
       vector['escaped'].each { |text| refute_includes line, text, vector['name'] }
     end
@@ -87,7 +87,7 @@ class VectorsTest < RequestTest
 
   def test_temporary_errors
     assert_vectors('temporary_errors', 'errors', 'temporary') do |vector|
-      PgIdempotency::OwnCommits::Attempt::TEMPORARY.match?(vector['sqlstate'])
+      Internal::OwnCommits::Attempt::TEMPORARY.match?(vector['sqlstate'])
     end
   end
 

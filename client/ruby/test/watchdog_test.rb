@@ -3,7 +3,7 @@ require_relative 'test_helper'
 
 class WatchdogTest < Minitest::Test
   def setup
-    @watchdog = PgIdempotency::Watchdog.new
+    @watchdog = Internal::Watchdog.new
   end
 
   def test_a_short_alarm_rings_during_a_long_one_and_all_share_a_thread

@@ -5,14 +5,14 @@ require_relative 'support/own_commits'
 class WholeQueriesTest < OwnCommitsCase
   # Stands for the adapter of Active Record.
   class TwoCalls
-    include PgIdempotency::Compat::Adapter
-    prepend PgIdempotency::Compat::WholeQueries::Adapter
+    include Internal::Compat::Adapter
+    prepend Internal::Compat::WholeQueries::Adapter
 
     def self.run(text, *values)
       new.send(:perform_query, Item.connection.raw_connection, text, values)
     end
 
-    def idempotency = PgIdempotency::Compat.guard_of(Item.connection)
+    def idempotency = Internal::Compat.guard_of(Item.connection)
 
     private
 

@@ -58,7 +58,7 @@ module RandomHandlers
     def behind_gem(program)
       handler = Interpreter.new(program)
       app = PgIdempotency.new(handler, principal: ->(_env) { 'random' })
-      key = PgIdempotency::Keys.random
+      key = Internal::Keys.random
       @has_leaked = false
       first = send_request(app, handler, key)
       first.rows = @database.rows

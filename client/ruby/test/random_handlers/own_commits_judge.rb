@@ -31,7 +31,7 @@ module RandomHandlers
     # Returns the fault, or nil.
     def difference(program)
       @database.prepare_for(program)
-      key = PgIdempotency::Keys.random
+      key = Internal::Keys.random
       plain = send_request(program, nil)
       @database.take_rows
       first = send_request(program, key)
@@ -44,7 +44,7 @@ module RandomHandlers
     # so only the mark can stop the retry. Returns the fault, or nil.
     def fault_after_accident(program)
       @database.prepare_for(program)
-      key = PgIdempotency::Keys.random
+      key = Internal::Keys.random
       failing = program.merge('actions' => [*program['actions'], { 'do' => 'raise' }])
       end_accident = yield
       first = send_request(failing, key)
@@ -100,14 +100,14 @@ module RandomHandlers
       )
       [status, body.to_enum(:each).to_a.join.b]
     rescue StandardError => e
-      [e.class, PgIdempotency::Failure.of(e)&.sqlstate]
+      [e.class, Internal::Failure.of(e)&.sqlstate]
     end
 
     # A statement whose result nobody has read can still be running, and a lock can be left.
     def finish(handler)
       handler.finish
       Thing.connection_pool.connections.each do |adapter| # the gem has put the handler's back
-        PgIdempotency::Compat::OwnCommits.peek_at_raw_connection(adapter)&.discard_results
+        Internal::Compat::OwnCommits.peek_at_raw_connection(adapter)&.discard_results
       end
       if Thing.connection_pool.active_connection?
         Thing.connection.execute('SELECT pg_advisory_unlock_all()')

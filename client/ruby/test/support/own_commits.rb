@@ -12,7 +12,7 @@ class OwnCommitsCase < RequestTest
 
   def own(key: @key, **options, &handler) = post('/own', key: key, **options, &handler)
   def code_of(response) = JSON.parse(response.body)['code']
-  def background = PgIdempotency::OwnCommits::Background
+  def background = Internal::OwnCommits::Background
 
   # Returns :ran, :replayed or the code of the problem.
   def retried(**options)
@@ -46,7 +46,7 @@ class OwnCommitsCase < RequestTest
   # Lets the time pass after which a retry takes the key over, and sends one. Neither is work of the
   # handler that calls it.
   def take_over
-    PgIdempotency::Current.with(nil) do
+    Internal::Current.with(nil) do
       OBSERVER.exec("UPDATE idempotency_keys SET created_at = created_at - interval '6 minutes'")
       in_thread { own { add('retry') } }.value
     end

@@ -14,4 +14,4 @@ module ShortAttempts
   def short_seconds = ShortAttempts.seconds || super
 end
 
-PgIdempotency::Transaction.prepend(ShortAttempts)
+Internal::Transaction.prepend(ShortAttempts)

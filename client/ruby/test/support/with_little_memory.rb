@@ -2,6 +2,7 @@
 # Prints a line with the outcome of each.
 $LOAD_PATH.unshift(File.expand_path('../../lib', __dir__))
 require 'pg_idempotency'
+require_relative 'internal'
 require_relative 'size'
 
 MEGABYTE = 1024 * 1024
@@ -9,8 +10,8 @@ LENGTH = Size.of(40, full: 200) * MEGABYTE
 
 # The limits of 64 MB shrink with the bodies.
 unless Size::FULL
-  { PgIdempotency::Input => :MEMORY_MAX,
-    PgIdempotency::Response::Buffer => :SIZE_MAX }.each do |owner, name|
+  { Internal::Input => :MEMORY_MAX,
+    Internal::Response::Buffer => :SIZE_MAX }.each do |owner, name|
     owner.send(:remove_const, name)
     owner.const_set(name, 4 * MEGABYTE)
   end
@@ -30,7 +31,7 @@ def part(parameters)
   long_file(%(--x\r\nContent-Disposition: form-data; #{parameters}\r\n\r\n), "\r\n--x--\r\n")
 end
 
-def status_of(type, input, key: PgIdempotency::Keys.random, body: ['{}'])
+def status_of(type, input, key: Internal::Keys.random, body: ['{}'])
   app = PgIdempotency.new(->(_env) { [201, {}, body] }, principal: ->(_env) { 42 })
   app.call({ 'REQUEST_METHOD' => 'POST', 'PATH_INFO' => '/', 'CONTENT_TYPE' => type,
              'HTTP_IDEMPOTENCY_KEY' => key, 'rack.input' => input }.compact).first
@@ -62,7 +63,7 @@ end
   text_field: -> { status_of(upload, part('name="a"')) },
   form: -> { status_of(form, long_file('a=', '&b=1')) },
   form_with_the_field: lambda do
-    status_of(form, long_file('a=', "&idempotency_key=#{PgIdempotency::Keys.random}"), key: nil)
+    status_of(form, long_file('a=', "&idempotency_key=#{Internal::Keys.random}"), key: nil)
   end,
   form_without_a_key: -> { status_of(form, long_file('a=', '&b=1'), key: nil) },
   endless_response: -> { status_of('text/plain', StringIO.new, body: ['a' * MEGABYTE].cycle) },

@@ -29,7 +29,6 @@ class PgIdempotency
                'you have checked. Or pass atomic: true to keep one transaction for all ' \
                'routes.'.freeze
   UNSET = Object.new.freeze
-  private_constant :KEY_FORMATS, :NOT_CHOSEN, :UNSET
 
   Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
                        :on_event, :routes, :header, :atomic, :key_format, :database_timeout,

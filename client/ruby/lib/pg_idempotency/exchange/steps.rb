@@ -76,8 +76,8 @@ class PgIdempotency
       @lease.check_session
       value_of(outcome)
     rescue StandardError => e
-      # Two kinds of error end the request even if the handler rescues them: PgIdempotency::Refused,
-      # and any error that leads to a 503. The handler's response to them must not be stored.
+      # Two kinds of error end the request even if the handler rescues them: Refused, and any error
+      # that leads to a 503. The handler's response to them must not be stored.
       stop(e) if e.is_a?(Refused) || Retry.unavailable?(e)
       raise
     end

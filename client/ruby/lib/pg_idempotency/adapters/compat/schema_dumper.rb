@@ -65,11 +65,9 @@ class PgIdempotency
       end
     end
   end
-end
 
-ActiveSupport.on_load(:active_record) do
-  require 'active_record/connection_adapters/postgresql_adapter'
-  ActiveRecord::ConnectionAdapters::PostgreSQL::SchemaDumper.prepend(
-    PgIdempotency::Compat::SchemaDumper
-  )
+  ActiveSupport.on_load(:active_record) do
+    require 'active_record/connection_adapters/postgresql_adapter'
+    ActiveRecord::ConnectionAdapters::PostgreSQL::SchemaDumper.prepend(Compat::SchemaDumper)
+  end
 end

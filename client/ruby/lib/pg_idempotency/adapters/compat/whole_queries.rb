@@ -41,10 +41,10 @@ class PgIdempotency
       end
     end
   end
-end
 
-if ActiveRecord.version >= Gem::Version.new('8.2.0.alpha')
-  ActiveSupport.on_load(:active_record_postgresqladapter) do
-    prepend PgIdempotency::Compat::WholeQueries::Adapter
+  if ActiveRecord.version >= Gem::Version.new('8.2.0.alpha')
+    ActiveSupport.on_load(:active_record_postgresqladapter) do
+      prepend Compat::WholeQueries::Adapter
+    end
   end
 end

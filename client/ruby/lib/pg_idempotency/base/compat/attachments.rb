@@ -76,9 +76,7 @@ class PgIdempotency
       end
     end
   end
-end
 
-ActiveSupport.on_load(:active_storage_attachment) do
-  include PgIdempotency::Compat::Attachments::Attachment
+  ActiveSupport.on_load(:active_storage_attachment) { include Compat::Attachments::Attachment }
+  ActiveSupport.on_load(:active_storage_blob) { prepend Compat::Attachments::Blob }
 end
-ActiveSupport.on_load(:active_storage_blob) { prepend PgIdempotency::Compat::Attachments::Blob }
