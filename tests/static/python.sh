@@ -33,7 +33,7 @@ plant() { # FILE TEXT: adds the text to a file, which may be new
   printf '%b\n' "$2" >>"$work/copy/$1"
   grep -qxF "$1" "$work/files" || echo "$1" >>"$work/files"
 }
-new=client/python/pg_idempotency/planted.py known=client/python/pg_idempotency/log.py
+new=client/python/pg_idempotency/planted.py known=client/python/pg_idempotency/_base/log.py
 plant "$new" 'import os\n\n\ndef untyped(value):\n    return len(1)'
 plant client/python/tests/test_planted.py 'value=1'
 plant docs/site/planted.py 'print(missing)'
@@ -64,7 +64,7 @@ finds format 'single quotes in an example' '^--- client/examples/planted.py'
 test_nothing 'format leaves an older program alone' "$(grep '^--- tests/bench/one_key.py' "$work/format")"
 
 # From here on the checks get two files without a fault, so only the tool can fail.
-printf '%s\n' client/python/pg_idempotency/keys.py tests/vectors/strict_json.py >"$work/files"
+printf '%s\n' client/python/pg_idempotency/_base/keys.py tests/vectors/strict_json.py >"$work/files"
 fails() { ! finds_nothing "$@"; }
 printf '[flake8]\nmax-complexity = many\n' >"$work/copy/.flake8"
 printf '[mypy]\nplugins = missing_plugin\n' >"$work/copy/mypy.ini"

@@ -34,20 +34,20 @@ finds() { # CHECK FAULT PATTERN
 }
 
 gem=client/ruby/lib/pg_idempotency signature=client/ruby/sig/pg_idempotency.rbs
-printf '%s\n' "$gem/planted.rb" tests/static/planted.ru >"$work/files"
-plant "$gem/planted.rb" 'def unused = (value = 1; 2)'
+printf '%s\n' "$gem/base/planted.rb" tests/static/planted.ru >"$work/files"
+plant "$gem/base/planted.rb" 'def unused = (value = 1; 2)'
 plant tests/static/planted.ru "run  App\n# $(seq -s ' ' 40)"
 run_with_faults style
-finds style 'an unused variable in the gem' "$gem/planted.rb:.* Lint/UselessAssignment"
+finds style 'an unused variable in the gem' "$gem/base/planted.rb:.* Lint/UselessAssignment"
 finds style 'a surplus space in another folder' 'tests/static/planted.ru:.* Layout/ExtraSpacing'
 finds style 'a comment of more than 100 columns' 'tests/static/planted.ru:.* Layout/LineLength'
 
 plant "$signature" 'class PgIdempotency\n  LIMIT: Integer\n  class Planted\n  end\n  def self.uninstall: () -> void\nend'
-plant "$gem/context.rb" 'class PgIdempotency::Context\n  def planted = 1\n  def self.planted = 1\n  private :one_time_secret\nend'
-change "$gem/context.rb" 's/def key(purpose)/def key(purpose, scope)/; s/def on_commit(&block)/def on_commit(block)/'
-change "$gem/options.rb" 's/def self.of(principal:,/& planted: nil,/'
-change "$gem/routes.rb" 's/Struct.new(:exclude,/& :planted,/'
-change "$gem/events.rb" 's/Struct.new(:kind,/& :planted,/'
+plant "$gem/exchange/context.rb" 'class PgIdempotency::Context\n  def planted = 1\n  def self.planted = 1\n  private :one_time_secret\nend'
+change "$gem/exchange/context.rb" 's/def key(purpose)/def key(purpose, scope)/; s/def on_commit(&block)/def on_commit(block)/'
+change "$gem/exchange/options.rb" 's/def self.of(principal:,/& planted: nil,/'
+change "$gem/exchange/routes.rb" 's/Struct.new(:exclude,/& :planted,/'
+change "$gem/base/events.rb" 's/Struct.new(:kind,/& :planted,/'
 change "$signature" 's/?schema:/schema:/'
 check=signature_fits_the_code
 run_with_faults $check
@@ -71,7 +71,7 @@ finds signature_is_valid 'an unknown type' 'Could not find Missing'
 
 # From here on the checks get files without a fault, so only the tool can fail.
 cp -r --parents client/ruby/lib client/ruby/sig "$work/copy"
-echo "$gem/keys.rb" >"$work/files"
+echo "$gem/base/keys.rb" >"$work/files"
 fails() { ! finds_nothing "$@"; }
 echo 'AllCops: [' >"$work/copy/.rubocop.yml"
 echo 'class' >"$work/rails/duration.rbs"
