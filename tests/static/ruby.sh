@@ -14,13 +14,13 @@ rbs() { ruby -e 'load Gem.activate_bin_path("rbs", "rbs")' -- "$@"; }
 quietly() { "$@" 2>"$work/stderr" || { cat "$work/stderr" && return 1; }; }
 
 # A check chooses its files itself. It prints what it finds, or fails.
-style() { files_like '\.(rb|ru|gemspec)$' | quietly on_each rubocop --format emacs --cache false; }
+style() { files_like '\.(rb|ru|gemspec)$' | quietly on_each rubocop --config tests/static/rubocop.yml --format emacs --cache false; }
 signature_is_valid() { quietly rbs -I client/ruby/sig -I "$work/rails" validate --silent; }
 signature_fits_the_code() { quietly ruby -I client/ruby/lib tests/static/ruby_signature.rb client/ruby/sig "$work/rails"; }
 
 # All checks run in a copy, so that faults can be planted there.
 mkdir "$work/copy"
-files_like '\.(rb|ru|gemspec|rbs)$|(^|/)\.rubocop\.yml$' | on_each cp --parents --target-directory="$work/copy"
+files_like '\.(rb|ru|gemspec|rbs)$|/rubocop\.yml$' | on_each cp --parents --target-directory="$work/copy"
 in_copy() { (cd "$work/copy" && "$@"); }
 for check in style signature_is_valid signature_fits_the_code; do test_that "$check" finds_nothing in_copy "$check"; done
 
@@ -73,6 +73,6 @@ finds signature_is_valid 'an unknown type' 'Could not find Missing'
 cp -r --parents client/ruby/lib client/ruby/sig "$work/copy"
 echo "$gem/base/keys.rb" >"$work/files"
 fails() { ! finds_nothing "$@"; }
-echo 'AllCops: [' >"$work/copy/.rubocop.yml"
+echo 'AllCops: [' >"$work/copy/tests/static/rubocop.yml"
 echo 'class' >"$work/rails/duration.rbs"
 for check in style signature_is_valid signature_fits_the_code; do test_that "$check fails if its tool crashes" fails in_copy "$check"; done
