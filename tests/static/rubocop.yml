@@ -1,10 +1,5 @@
-# For all files in Ruby. tests/static/ruby.sh checks them.
+# The options of RuboCop. tests/static/ruby.sh chooses the files. Paths begin in the project's root.
 AllCops:
-  Exclude:
-    - build/**/*
-    - tests/isolation/specs/* # RuboCop takes *.spec for Ruby
-    - tests/released/[0-9]*/**/* # programs of released versions never change
-    - "**/node_modules/**/*"
   NewCops: disable # each version has others on trial
   SuggestExtensions: false
   TargetRubyVersion: 3.0
