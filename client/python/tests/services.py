@@ -65,7 +65,7 @@ class Context:
 
 def new_path():
     """It has no digit, because the log would then take it for an id."""
-    return "/orders-" + str(next(numbers)).translate(str.maketrans("0123456789", "abcdefghij"))
+    return "/orders_" + str(next(numbers)).translate(str.maketrans("0123456789", "abcdefghij"))
 
 
 class Service:

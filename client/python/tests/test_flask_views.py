@@ -119,7 +119,7 @@ def test_flask_statement_that_commits_itself():
         assert take_effects() == (["committed"] if sqlalchemy.__version__ < "2" else [])
 
 
-def test_flask_upload_to_version_1_0_is_replayed():
+def test_flask_upload_in_format_1_is_replayed():
     key = new_key()
     body = (
         b'--x\r\nContent-Disposition: form-data; name="file"; filename="a"\r\n\r\nnew\r\n--x--\r\n'

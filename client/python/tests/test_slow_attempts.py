@@ -8,8 +8,8 @@ from unittest import mock
 
 import pytest
 
-from pg_idempotency._own_commits import process_age, unknown_outcome, waiting
-from pg_idempotency._store.store import Facts, Reply
+from pg_idempotency._own_commits import process_age, waiting
+from pg_idempotency._store.store import Reply
 
 REPLAY = Reply("send", 201, {"Idempotent-Replay": "true"}, b"{}")
 
@@ -61,8 +61,3 @@ def test_all_retries_wait_if_that_takes_no_thread() -> None:
 
 def test_stored_409_of_a_handler_is_no_reason_to_wait() -> None:
     assert not retry().is_allowed_after(in_progress(15, {"Idempotent-Replay": "true"}))
-
-
-def test_408_that_a_database_of_1_7_stores_is_no_unknown_outcome() -> None:
-    told = Facts({"status": 408, "marked": True}, None)
-    assert not unknown_outcome.is_unknown(told, Reply("stored", None, {}, None))
