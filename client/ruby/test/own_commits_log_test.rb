@@ -74,6 +74,7 @@ class OwnCommitsLogTest < OwnCommitsCase
 
   def test_the_temporary_errors_are_those_of_the_server
     pattern = Internal::OwnCommits::Attempt::TEMPORARY.source[/\(.*\)/]
-    assert_includes File.read(File.join(Server::ROOT, 'sql/end_attempt.sql')), %("^#{pattern}$")
+    source = File.read(File.join(Server::ROOT, 'sql/requests/end_attempt.sql'))
+    assert_includes source, %("^#{pattern}$")
   end
 end

@@ -29,7 +29,7 @@ def failure_of(told: Facts, reply: Reply) -> str | None:
 
 
 def has_failed(facts: Facts) -> bool:
-    """The same as in sql/end_attempt.sql."""
+    """The same as in sql/requests/end_attempt.sql."""
     status: int = facts.members["status"]
     return status >= 500 or status == 408
 
