@@ -13,7 +13,7 @@ from typing import NamedTuple
 import pytest
 from flask_service import Response, Service
 from manual import example
-from pg_idempotency.installation import script
+from pg_idempotency._base.installation import script
 from stock_server import Shop, stock_server
 
 CASES = int(os.environ.get("CASES", "80"))

@@ -11,7 +11,7 @@ import manual
 import psycopg
 import pytest
 from flask_service import FLASK_SHOP, Service
-from pg_idempotency.installation import script
+from pg_idempotency._base.installation import script
 from psycopg.errors import InsufficientPrivilege
 from stock_server import ROOT, SUPERUSER, Server, Shop, stock_server
 

@@ -175,7 +175,7 @@ def test_migrate_asks_once_for_a_password_and_only_if_it_needs_one(server: str) 
 
 INSTALL_WITH_PSYCOPG_2 = """
 import sys, psycopg2, sqlalchemy
-from pg_idempotency.installation import install
+from pg_idempotency import install
 engine = sqlalchemy.create_engine(
     "postgresql+psycopg2://", creator=lambda: psycopg2.connect(sys.argv[1]))
 with engine.begin() as connection:

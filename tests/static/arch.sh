@@ -82,7 +82,7 @@ layers_see node 'transaction/pool.js (transaction) imports store.js' client/node
 layers_see node 'cycle: .*exchange/route.js' client/node/exchange/route.js "require('../exchange');"
 layers_see node 'other guarantee' client/node/transaction/pool.js "require('../own_commits/watch.js');"
 layers_see node 'helpers/new.js has no layer' client/node/helpers/new.js ''
-layers_see python 'log.py (base) imports flask.py' $package/log.py 'def later():\n    import pg_idempotency.flask'
-layers_see python 'log.py (base) imports exchange.py' $package/log.py 'if TYPE_CHECKING:\n    from . import exchange'
-layers_see python 'cycle: .*store.py' $package/store.py 'from pg_idempotency.exchange import Exchange'
-layers_see ruby 'log.rb (base) imports store.rb' client/ruby/lib/pg_idempotency/log.rb "require 'pg_idempotency/store'"
+layers_see python '_base/log.py (base) imports flask.py' $package/_base/log.py 'def later():\n    import pg_idempotency.flask'
+layers_see python '_base/log.py (base) imports _exchange/exchange.py' $package/_base/log.py 'if TYPE_CHECKING:\n    from .._exchange import exchange'
+layers_see python 'cycle: .*store.py' $package/_store/store.py 'from pg_idempotency._exchange.exchange import Exchange'
+layers_see ruby 'base/log.rb (base) imports store/store.rb' client/ruby/lib/pg_idempotency/base/log.rb "require 'pg_idempotency/store/store'"

@@ -11,4 +11,4 @@ scripts_to_format | xargs shfmt --write
 black_on_new_files
 tests/static/javascript.sh format
 # RuboCop comes last, because it fails on a line that it cannot break.
-new_files_like '\.(rb|ru|gemspec)$' | xargs rubocop --fix-layout --format quiet
+new_files_like '\.(rb|ru|gemspec)$' | xargs rubocop --config tests/static/rubocop.yml --fix-layout --format quiet
