@@ -15,7 +15,9 @@ class Shop < Rails::Application
                         principal: ->(env) { env['HTTP_USER'] },
                         guest: ->(env) { env['HTTP_CART'] },
                         tenant: ->(env) { env['HTTP_TENANT'] },
-                        routes: { 'POST /events' => { ignored_fields: ['/sent_at'], ttl: '30 days' } }
+                        routes: {
+                          'POST /events' => { ignored_fields: ['/sent_at'], ttl: '30 days' }
+                        }
 end
 Shop.initialize!
 

@@ -6,13 +6,16 @@ require 'action_controller/railtie'
 require 'pg_idempotency'
 
 ENV['DATABASE_URL'] ||= "postgresql:///#{ENV.fetch('PGDATABASE')}"
-RULES = ->(env) { env['PATH_INFO'] == '/payments' ? { temporary_statuses: [409] } : { replay_cookies: ['basket'] } }
+RULES = lambda do |env|
+  env['PATH_INFO'] == '/payments' ? { temporary_statuses: [409] } : { replay_cookies: ['basket'] }
+end
 
 class Shop < Rails::Application
   config.eager_load = false
   config.logger = Logger.new($stdout)
   config.secret_key_base = 'secret'
-  config.middleware.use PgIdempotency, principal: ->(env) { env['HTTP_USER'] }, atomic: false, routes: RULES
+  config.middleware.use PgIdempotency, principal: ->(env) { env['HTTP_USER'] },
+                                       atomic: false, routes: RULES
 end
 Shop.initialize!
 

@@ -19,7 +19,8 @@ end
 
 class EffectsController < ActionController::API
   idempotent principal: -> { request.headers['User'] }, key_format: :text, atomic: false,
-             routes: { 'POST /orders' => { atomic: true }, 'POST /payments' => { temporary_statuses: [500] } }
+             routes: { 'POST /orders' => { atomic: true },
+                       'POST /payments' => { temporary_statuses: [500] } }
 
   def orders
     response.set_header('Content-Disposition', %(attachment; filename="caf\xe9.txt").b)

@@ -134,7 +134,7 @@ test_nothing 'it does not suggest CASCADE' "$(grep CASCADE "$work/said")"
 
 new_database taken
 install_release taken 1.4 extension
-sql taken "CREATE FUNCTION idempotency_open_cases() RETURNS text RETURN 'theirs'"
+sql taken "CREATE FUNCTION idempotency_prolong_cases(ttl interval) RETURNS bigint RETURN 7"
 test_that "an update does not take over another's function" ends_with 1 'not a member of extension' sql taken 'ALTER EXTENSION pg_idempotency UPDATE'
 
 test_that 'an update leaves the search path alone' is 'mine, public' extension_1_11_copy 'SET search_path = mine, public' BEGIN \
