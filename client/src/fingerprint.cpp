@@ -11,7 +11,7 @@
 namespace idempotency {
 namespace {
 
-/// Returns the body of a multipart upload with its boundary removed, which is what version 1.2 of this library hashed.
+/// Returns the body of a multipart upload with its boundary removed, which is what a key of format 2 has hashed.
 /// Returns nothing for any other request.
 std::optional<std::string> without_boundary(const http::Request& request) {
     const std::string_view type = request.headers.get("Content-Type").value_or("");

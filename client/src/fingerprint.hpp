@@ -1,4 +1,4 @@
-// The fingerprints of an HTTP request, as this version of the library and as older versions compute them.
+// The fingerprints of an HTTP request, in the current format and in those of older stored keys.
 #pragma once
 
 #include <string>
@@ -11,7 +11,7 @@ namespace idempotency {
 /// The fingerprints of one request. Each fingerprint has 64 hexadecimal digits.
 struct Fingerprints {
     std::string current;
-    /// The fingerprints that earlier versions made of the same request, where they differ from `current`. A JSON body
+    /// The fingerprints that the same request has in older formats, where they differ from `current`. A JSON body
     /// has none, unless the operation has ignored fields.
     std::vector<std::string> older;
 };

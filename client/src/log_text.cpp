@@ -133,10 +133,6 @@ std::string remedy_for(const Error& error) {
     if (code == "42501" && names_object_of_ours(error.what())) {
         return "The role of this service cannot use the keys. Grant it the role idempotency_app.";
     }
-    if (code == "22023" && error.hint().find("update pg_idempotency") != std::string::npos) {
-        return "An option of this service or operation needs a newer version of pg_idempotency in the database. " +
-               std::string(how_to_install);
-    }
     if (retry::is_time_limit(code) || is_cut_off(error)) {
         return "Check the time limits: idempotency.idle_timeout, idle_in_transaction_session_timeout,"
                " transaction_timeout, and those of a pooler. If the handler waits for a second connection or another"

@@ -18,10 +18,6 @@ protected:
 
     std::string run_statement(const std::string& sql, const std::string& parameter) {
         before(sql);
-        if (is_before_1_7 && parameter.find("mark_first") != std::string::npos) {
-            ++refusals;
-            throw Error("22023", "request has an unknown member");
-        }
         const idempotency::Loan loan(pool);
         auto result = Transaction(loan.connection).execute(sql, {parameter})[0][0].as<std::string>();
         after(sql);
@@ -38,8 +34,6 @@ protected:
     }
 
     const std::string key = new_key();
-    bool is_before_1_7 = false;  ///< plays a database that does not know the member mark_first
-    int refusals = 0;
     std::function<void(const std::string& sql)> before = [](const std::string&) {};
     std::function<void(const std::string& sql)> after = before;
     std::optional<AtMostOnce> once{std::in_place, std::bind_front(&AtMostOnceTest::run_statement, this),
@@ -67,16 +61,6 @@ TEST_F(AtMostOnceTest, RequestNeedsTwoStatements) {
     before = [&](const std::string&) { ++statements; };
     EXPECT_EQ(order(request(key)).status, 201);
     EXPECT_EQ(statements, 2);
-}
-
-TEST_F(AtMostOnceTest, OlderDatabaseIsAskedOnlyOnceToMarkWithTheClaim) {
-    is_before_1_7 = true;
-    int marks = 0;
-    before = [&](const std::string& sql) { marks += calls(sql, "mark") ? 1 : 0; };
-    EXPECT_EQ(order(request(key)).status, 201);
-    EXPECT_EQ(order(request(new_key())).status, 201);
-    EXPECT_EQ(marks, 2);
-    EXPECT_EQ(refusals, 1);
 }
 
 TEST_F(AtMostOnceTest, KeyIsFreedIfNoReplyToItsClaimArrives) {

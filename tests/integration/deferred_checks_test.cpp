@@ -41,10 +41,6 @@ protected:
         EXPECT_EQ(outcome(new_key(), transactions), expected) << "with a key";
     }
 
-    void install_version_1_3() const {
-        database.value("DROP EXTENSION pg_idempotency; CREATE EXTENSION pg_idempotency VERSION '1.3'");
-    }
-
 private:
     static std::string end_of(Transaction& outer, const Statements& statements) {
         try {
@@ -101,15 +97,6 @@ TEST_F(DeferredChecks, AreFoundAgainAfterTheirSchemaWasClosed) {
     database.value("REVOKE USAGE ON SCHEMA public FROM PUBLIC");
     EXPECT_EQ(outcome(new_key(), {as_monitor}), "500 42501");
     EXPECT_EQ(outcome(new_key(), {as_monitor}), "201 ok");
-}
-
-TEST_F(DeferredChecks, NeedVersion14OnlyForADeferrableConstraint) {
-    install_version_1_3();
-    expect_with_and_without_key("201 ok", {{"SELECT 1"}});
-    database.value(tables);
-    EXPECT_THAT(outcome(new_key(), {orphan}), ::testing::MatchesRegex("500 .*migrate up.*"));
-    database.value("ALTER EXTENSION pg_idempotency UPDATE");
-    expect_with_and_without_key("201 23503", {orphan});
 }
 
 TEST_F(DeferredChecks, NeedNoFunctionsWithoutAKeyAndADeferrableConstraint) {

@@ -1,4 +1,4 @@
-// Programs that mix operations with routes and limits of their own on cpp-httplib, as versions 1.0 and 1.2 allowed.
+// Programs that mix operations with routes and limits of their own on cpp-httplib.
 // Run by tests/integration/run.sh.
 #include <csignal>
 #include <thread>

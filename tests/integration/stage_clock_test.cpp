@@ -57,12 +57,6 @@ protected:
         };
     }
 
-    void go_back_to_1_10() const {
-        database.value(GetParam() == "extension"
-                           ? "DROP EXTENSION pg_idempotency; CREATE EXTENSION pg_idempotency VERSION '1.10'"
-                           : "CREATE OR REPLACE FUNCTION idempotency_version() RETURNS text RETURN '1.10'");
-    }
-
     std::chrono::system_clock::time_point now = std::chrono::system_clock::now();
 };
 
@@ -135,23 +129,7 @@ TEST_P(StageClock, ThatThrowsFailsTheRequestBeforeItsHandler) {
     EXPECT_EQ(runs, 0);
 }
 
-TEST_P(StageClock, AsksForAnUpdateBeforeTheHandlerRuns) {
-    go_back_to_1_10();
-    for (const int requests : {1, 2}) {
-        EXPECT_EQ(send(request(new_key()), creating()).status, 500);
-        EXPECT_EQ(logged("a stage with a clock needs pg_idempotency 1.11"), requests);
-        EXPECT_EQ(logged("migrate up"), requests);
-    }
-    EXPECT_EQ(runs, 0);
-
-    database.value(GetParam() == "extension"
-                       ? "ALTER EXTENSION pg_idempotency UPDATE"
-                       : "CREATE OR REPLACE FUNCTION idempotency_version() RETURNS text RETURN '1.11'");
-    expect_expiry_by_the_clock(creating(), 201);
-}
-
-TEST_P(StageClock, ThatIsEmptyNeedsNoUpdate) {
-    go_back_to_1_10();
+TEST_P(StageClock, CanBeEmpty) {
     stage = std::make_unique<idempotency::Stage>(pool, options, nullptr);
     EXPECT_EQ(send(request(new_key()), creating()).status, 201);
 }

@@ -7,7 +7,7 @@ from pathlib import Path
 import psycopg
 import pytest
 from bed import block, running_service
-from script import Action, script, sql, write
+from script import Action, script, sql
 from trial import Target, Trial, expect_fresh, new_key
 
 # The role clerk cannot use the schema of our functions.
@@ -109,23 +109,3 @@ def test_constraint_with_a_namesake_is_deferred_again(shop: Trial) -> None:
 def test_immediate_constraint_stays_immediate(shop: Trial) -> None:
     change(shop, TABLES)
     assert errors_of(shop, sql("INSERT INTO shop.seats VALUES (2)"), DUPLICATE) == ["unique"]
-
-
-def test_version_1_3_is_enough_until_there_is_a_deferrable_constraint(log: Path) -> None:
-    install("deferred_old", "up")
-    with psycopg.connect(dbname="deferred_old") as database:
-        database.execute("DROP EXTENSION pg_idempotency")
-        database.execute("CREATE EXTENSION pg_idempotency VERSION '1.3'")
-    with service_on("deferred_old", log) as service:
-        t = Trial(service)
-        expect_fresh(t.post(key=new_key()))
-        expect_fresh(t.post(script(block("ignore", sql(TABLES))), key=new_key()), 500)
-
-        change(t, TABLES)
-        log.write_text("")
-        expect_fresh(t.post(script(block("elsewhere", write("early")))), 500)
-        t.expect_effects("order")
-        assert "migrate up" in log.read_text()
-
-        change(t, "ALTER EXTENSION pg_idempotency UPDATE")
-        assert errors_of(t, ORPHAN) == ["foreign_key"]

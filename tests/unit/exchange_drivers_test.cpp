@@ -21,10 +21,10 @@ public:
     Values query(Query query) override {
         const auto has = [&](const char* part) { return query.sql.find(part) != std::string::npos; };
         if (has("pg_proc")) {
-            return {"public"};
+            return schema_row;
         }
         if (has("idempotency_setting")) {
-            return {"250", "about:blank"};
+            return settings_row();
         }
         const bool closes = has("idempotency_close");
         calls.emplace_back(closes ? "close" : "open");

@@ -24,6 +24,14 @@ using ::testing::HasSubstr;
 
 inline const Actor user = Actor::of("4711");
 
+/// The row of the query that finds the schema.
+inline const Values schema_row{"\"Own\"", std::nullopt, "shop", std::nullopt};
+
+/// The row of the query that reads the settings.
+inline Values settings_row(const std::string& wait_ms = "250", const std::string& version = "2.0") {
+    return {wait_ms, "https://example.com/errors", version};
+}
+
 /// A body as idempotency_open returns it.
 inline std::string in_hex(std::string_view bytes) {
     constexpr std::string_view digits = "0123456789abcdef";
@@ -73,8 +81,8 @@ public:
         if (name != "find schema") {
             return name;
         }
-        done({"\"Own\""});
-        return done({"250", "https://example.com/errors"});
+        done(schema_row);
+        return done(settings_row());
     }
 
     /// From Begin to Handle.

@@ -50,14 +50,5 @@ TEST_F(ExchangeRules, ReplayHasEachStoredCookie) {
     EXPECT_THAT(retry.response().headers.all("Set-Cookie"), ElementsAre("theme=dark", "basket=7"));
 }
 
-TEST_F(ExchangeRules, RuleOnAnOlderDatabaseSaysWhatToType) {
-    operation.replay_cookies = {"basket"};
-    Driven& first = started();
-    first.begins();
-    const Error unknown_member("22023", "", "", "Correct the name, or update pg_idempotency in this database.");
-    EXPECT_EQ(first.throws(unknown_member), "respond 500");
-    EXPECT_THAT(log.details, HasSubstr("migrations/migrate up"));
-}
-
 }  // namespace
 }  // namespace exchange_test

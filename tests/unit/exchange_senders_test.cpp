@@ -36,8 +36,8 @@ TEST_F(Guests, ServerGetsOnlyTheHashOfTheId) {
 TEST_F(Guests, OwnCommitsSendTheSameFacts) {
     own_commits::Exchange exchange(service, operation, request);
     (void)exchange.start(Actor::guest("abc"));
-    (void)exchange.done({"public"});
-    const json facts = json::parse(std::get<Query>(exchange.done({"250", "about:blank"})).values.at(0).value());
+    (void)exchange.done(schema_row);
+    const json facts = json::parse(std::get<Query>(exchange.done(settings_row())).values.at(0).value());
     EXPECT_EQ(facts["user"], Actor::guest("abc").as_guest->id_sha256);
     EXPECT_EQ(facts["guest"], true);
     EXPECT_FALSE(facts.contains("tenant"));

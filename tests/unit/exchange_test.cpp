@@ -102,8 +102,8 @@ using Opening = ExchangeTest;
 TEST_F(Opening, OnlyTheFirstRequestLooksForTheSchema) {
     Driven& first = started();
     ASSERT_EQ(first.done(), "find schema");
-    ASSERT_EQ(first.done({"\"Own\""}), "read settings");
-    ASSERT_EQ(first.done({"250", "about:blank"}), "open");
+    ASSERT_EQ(first.done(schema_row), "read settings");
+    ASSERT_EQ(first.done(settings_row()), "open");
     EXPECT_THAT(first.query().sql, HasSubstr("\"Own\".idempotency_open"));
     first.says("send", 200);
     EXPECT_EQ(started().done(), "open");
@@ -114,6 +114,13 @@ TEST_F(Opening, ADatabaseWithoutTheFunctionsSaysWhatToType) {
     one.done();
     EXPECT_EQ(one.done({}), "respond 500");
     EXPECT_THAT(log.details, HasSubstr("migrate up"));
+}
+
+TEST_F(Opening, AVersionIsComparedAsNumbers) {
+    Driven& one = started();
+    one.done();
+    one.done(schema_row);
+    EXPECT_EQ(one.done(settings_row("250", "10.0")), "open");
 }
 
 TEST_F(Opening, FunctionsThatHaveMovedAreFoundAgain) {
@@ -432,8 +439,8 @@ TEST_F(OneStatement, GoesTheUsualWayAfterAnError) {
 TEST_F(OneStatement, DoesNotWaitForItsFirstRequestTwice) {
     Driven& one = started();
     one.done();
-    one.done({"public"});
-    one.done({"0", "about:blank"});
+    one.done(schema_row);
+    one.done(settings_row("0"));
     EXPECT_EQ(one.fails("22004"), "respond 409");
 }
 

@@ -71,6 +71,7 @@ public:
 /// @return whether the callback ran
 /// @throws DifferentPayload if the id was handled with another payload. A missing payload counts as an empty payload.
 /// @throws Error IK001 if the first delivery is still running, 25P01 outside of a transaction, or any database error
+/// @throws Error 42883 if pg_idempotency is missing, or too old for this library
 /// @throws std::invalid_argument if the consumer or the id is empty, the id is a placeholder, or the ttl
 ///   is not positive
 IDEMPOTENCY_EXPORT bool handle_once(pg_conn* connection, const Message& message, const std::function<void()>& callback);

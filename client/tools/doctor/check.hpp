@@ -29,8 +29,8 @@ enum class Needs {
     table,
     local_table,  ///< one whose rows are on this server
     citus,        ///< and the table, whether Citus manages it or not
-    bookkeeping,  ///< that setting, which came with version 1.6, and the table
-    reports,      ///< idempotency_open_cases and the other functions that came with version 1.7, and the table
+    bookkeeping,  ///< that setting, which an outdated installation lacks, and the table
+    reports,      ///< idempotency_open_cases, idempotency_stored_secrets, and the table
 };
 
 struct Check {

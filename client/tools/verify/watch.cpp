@@ -76,7 +76,7 @@ BEGIN
     OFFSET 2 LIMIT 1
   $function$;
 
-  -- The setting as this session of the application has it. A database before version 1.6 has none.
+  -- The setting as this session of the application has it. An outdated installation has none.
   CREATE OR REPLACE FUNCTION idempotency_verify.bookkeeping_tables() RETURNS text LANGUAGE plpgsql AS $function$
   DECLARE
     home regnamespace := (SELECT min(pronamespace) FROM pg_proc WHERE proname = 'idempotency_wrote_only');

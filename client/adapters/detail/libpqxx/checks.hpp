@@ -51,11 +51,11 @@ public:
     [[nodiscard]] const std::string& question() const noexcept { return statements_->are_needed; }
 
     /// Call it before the handler runs.
-    /// @throws ProgramError if the database has to be updated
+    /// @throws ProgramError if checks are needed, and the role cannot call our functions
     void begin(PGconn* connection, bool are_needed) {
         are_needed_ = are_needed;
         if (are_needed && !statements_->are_installed()) {
-            find(connection);  // the database may have been updated since
+            find(connection);  // somebody may have installed or granted them since
             if (!statements_->are_installed()) {
                 throw ProgramError(idempotency::detail::deferred_checks_are_missing());
             }
@@ -77,7 +77,7 @@ public:
         return are_outdated;
     }
 
-    /// Whether the handler has made a constraint that an old database cannot check.
+    /// Whether the handler has made a constraint that we cannot check, because our functions are missing.
     [[nodiscard]] bool are_missing(PGconn* connection) const {
         return are_needed_ && !statements_->are_installed() &&
                first_row(execute(connection, {"SELECT (" + question() + ")::pg_catalog.text"})).at(0) == "true";

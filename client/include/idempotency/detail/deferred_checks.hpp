@@ -23,7 +23,7 @@ struct DeferredChecks {
     /// constraint, because SET CONSTRAINTS also changes the mode of constraints on tables that were not written.
     std::string every = {};
 
-    /// False if the database has no pg_idempotency, or a version before 1.4.
+    /// False if the database lacks our functions, or if the role may not call them.
     /// In that case every member except `are_needed` is empty.
     [[nodiscard]] bool are_installed() const noexcept { return !due.empty(); }
 };
