@@ -74,13 +74,10 @@ template <typename Function>
     };
 }
 
-/// Warns of a temporary, because the returned handler keeps only a reference to `once`.
+/// A temporary AtMostOnce would dangle. Keep it in a variable that outlives the server.
 template <typename Function>
-[[deprecated("a temporary AtMostOnce would dangle. Keep it in a variable that outlives the server.")]]  //
-[[nodiscard]] httplib::Server::Handler
-protect(const AtMostOnce&& once, Operation operation,
-        std::function<std::variant<Actor, Problem>(const httplib::Request&)> sender_of, Function handler) {
-    return idempotency::protect(once, std::move(operation), std::move(sender_of), std::move(handler));
-}
+httplib::Server::Handler protect(const AtMostOnce&& once, Operation operation,
+                                 std::function<std::variant<Actor, Problem>(const httplib::Request&)> sender_of,
+                                 Function handler) = delete;
 
 }  // namespace idempotency

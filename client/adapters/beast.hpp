@@ -23,10 +23,8 @@ public:
     BeastAdapter(const Stage& stage, Authenticate authenticate)
         : stage_(&stage), authenticate_(std::move(authenticate)) {}
 
-    /// Warns of a temporary, because this object keeps only a pointer to the stage.
-    [[deprecated("a temporary Stage would dangle. Keep it in a variable that outlives the adapter.")]]  //
-    BeastAdapter(const Stage&& stage, Authenticate authenticate)
-        : BeastAdapter(stage, std::move(authenticate)) {}
+    /// A temporary Stage would dangle. Keep it in a variable that outlives the adapter.
+    BeastAdapter(const Stage&& stage, Authenticate authenticate) = delete;
 
     /// Responds to one request. Blocks while the database works.
     [[nodiscard]] Response handle(const Operation& operation, const Handler& handler, const Request& request) const {

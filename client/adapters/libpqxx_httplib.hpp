@@ -39,10 +39,8 @@ public:
     HttplibRoutes(const Database& database, Authenticate authenticate)
         : database_(&database), authenticate_(std::move(authenticate)) {}
 
-    /// Warns of a temporary, because this object keeps only a pointer to the database.
-    [[deprecated("a temporary Database would dangle. Keep it in a variable that outlives the server.")]]  //
-    HttplibRoutes(const Database&& database, Authenticate authenticate)
-        : HttplibRoutes(database, std::move(authenticate)) {}
+    /// A temporary Database would dangle. Keep it in a variable that outlives the server.
+    HttplibRoutes(const Database&& database, Authenticate authenticate) = delete;
 
     /// Returns the handler to register with the server. In a keyed request that runs in one transaction, your handler
     /// cannot stream its response. If your handler throws, httplib gets the exception after the rollback. There are two

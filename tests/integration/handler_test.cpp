@@ -61,17 +61,4 @@ TEST(AddNote, IsTheTestThatTheGuideShows) {
     EXPECT_THAT(source.str(), testing::HasSubstr(read_manual("example handler-test")));
 }
 
-// tests/unit/messages.sh checks the warning.
-#pragma GCC diagnostic push
-#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
-TEST(ContextByHand, CanUseTemporariesWithinTheFullExpression) {
-    const auto describe = [](const BasicContext& context) {
-        return context.operation().action + " " + context.correlation_id() + " " + std::to_string(context.attempt());
-    };
-    const auto run_step = [](Uuid, const Context::Step&) { return std::string(); };
-    EXPECT_EQ(describe(Context(run_step, {.action = "pay"}, {}, "id", std::nullopt, 2)), "pay id 2");
-    EXPECT_EQ(describe({{.action = "pay"}, Actor::of("ann"), "id", "key", 3}), "pay id 3");
-}
-#pragma GCC diagnostic pop
-
 }  // namespace my_shop

@@ -43,8 +43,6 @@ protected:
 };
 
 enum class Colour { red, green, blue };
-enum Visibility { hidden, shown };
-
 template <typename... Types>
 constexpr bool none_is_a_parameter = (!std::constructible_from<Parameter, Types> && ...);
 static_assert(none_is_a_parameter<Colour>, "neither its name nor its number is sure to be meant");
@@ -61,17 +59,6 @@ struct Maybe {
 };
 
 }  // namespace
-
-#pragma GCC diagnostic push
-#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
-TEST_F(OwnTransaction, WritesACharacterAsANumberAndAnEnumAsABoolean) {
-    const idempotency::Row row =
-        transaction.execute("SELECT ROW($1::int, $2::int, $3::int, $4::int, $5::bool, $6::bool, $7::bool)::text",
-                            {char{3}, char32_t{70'000}, std::optional<char>(4), std::optional<char>(), hidden, shown,
-                             std::optional(shown)})[0];
-    EXPECT_EQ(row[0].text(), "(3,70000,4,,f,t,t)");
-}
-#pragma GCC diagnostic pop
 
 TEST_F(OwnTransaction, ReadsANullableWrapperThatHasASize) {
     const idempotency::Row row = transaction.execute("SELECT 7, NULL")[0];

@@ -1,25 +1,22 @@
 #!/usr/bin/env bash
-# Checks that a wrong type gets one error or warning from the public headers, which names the remedy. Prints a line per test.
+# Checks that a wrong type gets one error from the public headers, which names the remedy. Prints a line per test.
 . "$(dirname "$0")/../support/lib.sh"
 
-# An installed header is a system header, so a warning inside of it would not be shown.
-compiler_says() { # STATUS error|warning TEXT EXPRESSION
+has_one_error() { # TEXT EXPRESSION
   printf '%s\n' '#include <idempotency/transaction.hpp>' 'using namespace idempotency;' \
     'enum class Color { red }; enum Visibility { hidden, shown };' \
-    "void use(const Value& value, Transaction& transaction) { (void)$4; }" >"$work/wrong.cpp"
-  ends_with "$1" "$2: .*$3" env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
+    "void use(const Value& value, Transaction& transaction) { (void)$2; }" >"$work/wrong.cpp"
+  ends_with 1 "$1" env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
     -Iclient -isystem client/include -I"$build/include" "$work/wrong.cpp" &&
-    [ "$(grep -c "$2: " "$work/said")" = 1 ]
+    [ "$(grep -c 'error: ' "$work/said")" = 1 ]
 }
-has_one_error() { compiler_says 1 error "$@"; }
-has_one_warning() { compiler_says 0 warning "$@"; }
 
 for type in Color std::string_view 'std::vector<int>' 'std::optional<Color>'; do
   test_that "Value::as<$type>" has_one_error 'Value::as reads a number' "value.as<$type>()"
 done
 test_that 'an optional parameter of another type' has_one_error 'A Parameter is a string' 'Parameter(std::optional(Color::red))'
 for value in "'A'" shown "std::optional('A')" 'std::optional(shown)'; do
-  test_that "the parameter $value" has_one_warning 'Pass a string' "transaction.execute(\"\", {$value})"
+  test_that "the parameter $value" has_one_error 'pass a string' "transaction.execute(\"\", {$value})"
 done
 
 cat >"$work/contexts.cpp" <<'CPP'
@@ -39,9 +36,9 @@ void use(Transaction& tx, const Operation& operation, Actor& actor, std::string 
     BasicContext basic_literal(operation, actor, "id", key, 1); // dangles
 }
 CPP
-warns_where_a_context_dangles() {
-  ends_with 0 'would dangle' env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
+fails_where_a_context_dangles() {
+  ends_with 1 'no matching' env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
     -Iclient -isystem client/include -I"$build/include" "$work/contexts.cpp" &&
-    diff <(grep -n dangles "$work/contexts.cpp" | cut -d : -f1) <(grep 'warning: ' "$work/said" | cut -d : -f2)
+    diff <(grep -n dangles "$work/contexts.cpp" | cut -d : -f1) <(grep 'contexts.cpp:.*error: ' "$work/said" | cut -d : -f2)
 }
-test_that 'a Context from temporaries' warns_where_a_context_dangles
+test_that 'a Context from temporaries' fails_where_a_context_dangles

@@ -1,4 +1,4 @@
-"""The compiler warns if an adapter would keep a reference to a temporary."""
+"""The compiler refuses an adapter that would keep a reference to a temporary."""
 import os
 import re
 import subprocess
@@ -35,29 +35,27 @@ RIGHT = calls_with("variable<{}>()", "variable<const {}>()", "std::cref(variable
 
 
 @pytest.fixture(scope="module")
-def warnings() -> dict[str, str]:
+def errors() -> dict[str, str]:
     """Compiles all calls at once, because the headers take long to read."""
     calls = WRONG + RIGHT
     source = PREAMBLE + "void use() {\n#line 1\n" + "".join(f"(void){c};\n" for c in calls) + "}"
     packages = ["pkg-config", "--cflags", "libpqxx", "libpq", "cpp-httplib"]
     flags = subprocess.check_output(packages, text=True).split()
-    # An installed header is a system header, so a warning inside of it would not be shown.
     flags += ["-isystem", "client/include", "-isystem", os.getenv("BUILD", "build") + "/include"]
     command = [os.getenv("CXX", "c++"), "-std=c++20", "-fsyntax-only", *flags, "-xc++", "-"]
     english = os.environ | {"LC_ALL": "C"}
     compiler = subprocess.run(
         command, input=source, capture_output=True, text=True, cwd=ROOT, env=english
     )
-    assert compiler.returncode == 0, compiler.stderr
-    found = re.findall(r"^<stdin>:(\d+):\d+: warning: (.*)", compiler.stderr, re.M)
+    found = re.findall(r"^<stdin>:(\d+):\d+: error: (.*)", compiler.stderr, re.M)
     return {calls[int(line) - 1]: text for line, text in found}
 
 
 @pytest.mark.parametrize("call", WRONG)
-def test_temporary_compiles_with_a_warning(warnings: dict[str, str], call: str) -> None:
-    assert "in a variable that outlives" in warnings[call]
+def test_temporary_does_not_compile(errors: dict[str, str], call: str) -> None:
+    assert "deleted" in errors[call]
 
 
 @pytest.mark.parametrize("call", RIGHT)
-def test_variable_compiles_without_a_warning(warnings: dict[str, str], call: str) -> None:
-    assert call not in warnings
+def test_variable_compiles(errors: dict[str, str], call: str) -> None:
+    assert call not in errors
