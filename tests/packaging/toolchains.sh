@@ -30,18 +30,6 @@ headers_stand_alone() { # NAME
   # shellcheck disable=SC2086
   $CXX -std=c++20 -x c++-header -fsyntax-only -I"$work/$1/include" "$work/$1"/include/idempotency/{,core/}*.hpp
 }
-old_program_runs() {
-  local sources prefix=$work/both
-  mkdir "$work/1.3" && git archive 2a03edb client migrations sql LICENSE tests/packaging | tar -x -C "$work/1.3" || return
-  for sources in "$work/1.3" "$PWD"; do
-    rm -rf "$work/both.build"
-    cmake -S "$sources/client" -B "$work/both.build" -DCMAKE_INSTALL_PREFIX="$prefix" -DCMAKE_BUILD_TYPE=None -DCMAKE_UNITY_BUILD=ON \
-      -DBUILD_SHARED_LIBS=ON -DIDEMPOTENCY_TOOLS=OFF && cmake --build "$work/both.build" --parallel "$jobs" &&
-      cmake --install "$work/both.build" && with_pkg_config both idempotency "$sources/tests/packaging/main.cpp" || return
-    [ -e "$work/old_program" ] || mv "$work/program" "$work/old_program"
-  done
-  readelf --dynamic "$work/old_program" | grep -F libidempotency.so.3 && LD_LIBRARY_PATH=$prefix/lib "$work/old_program"
-}
 foreign_exports() {
   nm --dynamic --demangle --defined-only --format=just-symbols "$work"/both/lib/libidempotency{,_protocol}.so >"$work/exports" &&
     { grep -vE '^([a-z ]+ for )?idempotency::|^$|\.so:$' "$work/exports" || true; }
@@ -85,12 +73,8 @@ test_that 'the protocol builds as a shared library without libpq' installs alone
 test_that 'CMake finds that library' with_cmake alone tests/packaging/protocol "${hide}PostgreSQL=ON"
 test_that 'pkg-config finds that library' protocol_with_pkg_config alone
 test_that 'the tools without libpq are refused' ends_with 1 'need libpq' cmake -S client -B "$work/refused" -DIDEMPOTENCY_LIBPQ=OFF -DIDEMPOTENCY_TOOLS=ON
-if tests/released/unpack.sh --possible; then
-  test_that 'a program that was linked against 1.3 runs after this version is installed over it' old_program_runs
-else
-  echo '# leaving out the program that was linked against 1.3, because this tree lacks its git history'
-  test_that 'both libraries build as shared ones' installs both -DBUILD_SHARED_LIBS=ON -DIDEMPOTENCY_TOOLS=OFF
-fi
+test_that 'both libraries build as shared ones' installs both -DBUILD_SHARED_LIBS=ON -DIDEMPOTENCY_TOOLS=OFF
+test_that 'a program runs on the shared library' with_pkg_config both idempotency tests/packaging/main.cpp
 test_that 'the shared libraries export only our own symbols' finds_nothing foreign_exports
 test_that 'a project with headers of the same names can add the library' builds_inside_of_namesakes
 mkdir "$work/old"

@@ -94,17 +94,12 @@ struct ResultColumn {
     Format format;
 };
 
-/// Finds a Value's column by the address of its name, because names can repeat, and the ABI leaves a Value no room for
-/// the column's number. A Value that was built by hand has no column.
-std::optional<ResultColumn> column_of(const PGresult* result, std::string_view name) {
-    const int columns = PQnfields(result);
-    for (int number = 0; number < columns; ++number) {
-        if (PQfname(result, number) == name.data()) {
-            return ResultColumn{ColumnType{PQftype(result, number)},
-                                PQfformat(result, number) == 0 ? Format::text : Format::binary};
-        }
+std::optional<ResultColumn> column_of(const PGresult* result, std::optional<int> number) {
+    if (!number) {
+        return std::nullopt;
     }
-    return std::nullopt;
+    return ResultColumn{ColumnType{PQftype(result, *number)},
+                        PQfformat(result, *number) == 0 ? Format::text : Format::binary};
 }
 
 /// Decodes the text of a bytea, with either setting of bytea_output.
@@ -142,7 +137,7 @@ std::string_view Value::text() const {
 
 std::string Value::bytes() const {
     std::string value(text());
-    const std::optional<ResultColumn> column = column_of(result_.get(), column_);
+    const std::optional<ResultColumn> column = column_of(result_.get(), number_);
     if (!column || column->type != ColumnType::bytea) {
         fail();
     }
@@ -156,9 +151,9 @@ bool Value::is_readable() const {
     using namespace std::string_view_literals;
     const bool looks_like_binary_bool = text_ == "\0"sv || text_ == "\1"sv;  // as an empty range does
     if (PQbinaryTuples(result_.get()) == 0 && !looks_like_binary_bool) {
-        return true;  // the common case needs no search for the column
+        return true;
     }
-    const std::optional<ResultColumn> column = column_of(result_.get(), column_);
+    const std::optional<ResultColumn> column = column_of(result_.get(), number_);
     if (!column || column->type == ColumnType::boolean || column->type == ColumnType::bytea) {
         return true;
     }
@@ -225,12 +220,13 @@ Value Row::operator[](std::size_t column) const {
     if (number >= PQnfields(result)) {
         throw Error("42703", "the result has " + std::to_string(PQnfields(result)) + " columns");
     }
-    const std::string_view name = PQfname(result, number);
-    if (PQgetisnull(result, row, number) != 0) {
-        return {name, std::nullopt, result_};
+    Value value(PQfname(result, number), std::nullopt, result_);
+    value.number_ = number;
+    if (PQgetisnull(result, row, number) == 0) {
+        const auto size = static_cast<std::size_t>(PQgetlength(result, row, number));
+        value.text_.emplace(PQgetvalue(result, row, number), size);
     }
-    const auto size = static_cast<std::size_t>(PQgetlength(result, row, number));
-    return {name, std::string_view(PQgetvalue(result, row, number), size), result_};
+    return value;
 }
 
 }  // namespace idempotency
