@@ -1,4 +1,5 @@
-# Finds a library that one system describes with a CMake package, and another one only for pkg-config.
+# Finds a library that one system describes with a CMake package, and another one only for pkg-config. Debian has no CMake
+# package for cpp-httplib, and its package for prometheus-cpp needs libraries that we do not use.
 # Included by CMakeLists.txt, and installed for the orders server, which also builds by itself.
 
 # Provides the imported TARGET, from the CMake package PACKAGE or else from pkg-config's MODULE.

@@ -1,6 +1,5 @@
 # The C++ tests. What make check does not run is not a part of "all"; its suite builds it.
-idempotency_require_library(GTest GTest::gmock gmock)
-idempotency_require_library(GTest GTest::gtest_main gtest_main)
+find_package(GTest CONFIG REQUIRED)
 idempotency_require_library(httplib httplib::httplib cpp-httplib)
 
 # Tests wait for PostgreSQL, not for themselves. Without optimisation they build in half the time.

@@ -11,6 +11,8 @@
 #include <optional>
 #include <vector>
 
+#include "core/hex.hpp"
+
 namespace idempotency {
 namespace {
 
@@ -146,7 +148,7 @@ CoveredBody cover_form(std::span<const FormPart> parts, const IgnoredFields& ign
         const bool is_empty_file_input = part.file_name == "" && part.content.empty();
         if (part.file_name && !part.file_name->empty()) {
             const std::string path = without_browser_escapes(*part.file_name);
-            files.add(part.name, {path.substr(path.find_last_of("/\\") + 1), to_hex(sha256_of({part.content}))});
+            files.add(part.name, {path.substr(path.find_last_of("/\\") + 1), sha256_in_hex(part.content)});
         } else if (!is_empty_file_input) {
             fields.add(part.name, {part.content});
         }
@@ -189,15 +191,6 @@ Fingerprint http_fingerprint(std::string_view method, std::string_view target, c
         return hash;
     }
     return sha256_of({{reinterpret_cast<const char*>(hash.data()), hash.size()}, query});
-}
-
-std::string to_hex(const Fingerprint& fingerprint) {
-    constexpr std::string_view digits = "0123456789abcdef";
-    std::string text;
-    for (const std::uint8_t byte : fingerprint) {
-        text.append({digits[byte >> 4], digits[byte & 0x0F]});
-    }
-    return text;
 }
 
 }  // namespace idempotency

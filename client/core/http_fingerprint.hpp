@@ -45,7 +45,4 @@ struct CoveredBody {
 /// @throws std::bad_alloc
 [[nodiscard]] Fingerprint http_fingerprint(std::string_view method, std::string_view target, const CoveredBody& body);
 
-/// The 64 hexadecimal digits that idempotency_open takes.
-[[nodiscard]] std::string to_hex(const Fingerprint& fingerprint);
-
 }  // namespace idempotency

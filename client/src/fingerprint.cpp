@@ -5,6 +5,7 @@
 #include <optional>
 #include <stdexcept>
 
+#include "core/hex.hpp"
 #include "core/http_fingerprint.hpp"
 #include "program_error.hpp"
 

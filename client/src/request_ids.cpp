@@ -2,29 +2,19 @@
 // the derived keys that BasicContext::key returns.
 #include "request_ids.hpp"
 
-#include <openssl/evp.h>
 #include <sys/random.h>
 #include <unistd.h>  // declares getentropy on Alpine
 
 #include <algorithm>
-#include <new>
 #include <stdexcept>
 
-#include "core/http_fingerprint.hpp"
+#include "core/hex.hpp"
 #include "core/key.hpp"
 #include "idempotency/context.hpp"
 #include "response_checks.hpp"
 
 namespace idempotency {
 namespace {
-
-std::string sha256_in_hex(std::string_view bytes) {
-    Fingerprint hash;
-    if (EVP_Digest(bytes.data(), bytes.size(), hash.data(), nullptr, EVP_sha256(), nullptr) != 1) {
-        throw std::bad_alloc();
-    }
-    return to_hex(hash);
-}
 
 /// The key that idempotency_open stores for a guest. It keeps the time, version and variant of the client's key.
 Uuid stored_key_of(const Actor::Guest& guest, const Uuid& given) {

@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "core/hex.hpp"
 #include "core/http_fingerprint.hpp"
 
 namespace {

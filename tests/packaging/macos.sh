@@ -26,7 +26,7 @@ check_extension() {
 check_library() {
   local target
   add_libraries
-  PATH=$toolchain:$PATH PKG_CONFIG_LIBDIR=$sdk/usr/lib/pkgconfig cmake -S client -B "$work/build" \
+  PATH=$toolchain:$PATH cmake -S client -B "$work/build" \
     -DCMAKE_SYSTEM_NAME=Darwin -DCMAKE_SYSTEM_VERSION=23 -DCMAKE_OSX_SYSROOT="$sdk" \
     -DCMAKE_CXX_COMPILER="$toolchain/clang++" -DCMAKE_AR="$llvm/bin/llvm-ar" \
     -DCMAKE_RANLIB="$llvm/bin/llvm-ranlib" -DCMAKE_INSTALL_NAME_TOOL=/bin/false \

@@ -99,21 +99,27 @@ SH
     sed 's/.*/.globl &\n&: nop/' | "$toolchain/clang" -x assembler - -o "$toolchain/postgres"
 }
 
-pkg_config_module() { # NAME [LINKER-OPTION]
-  printf '%s\n' "Name: $1" 'Description:' 'Version: 1' "Libs: ${2:-}" >"$sdk/usr/lib/pkgconfig/$1.pc"
+cmake_package() { # NAME LINKER-OPTION TARGET...
+  local target
+  mkdir -p "$sdk/usr/lib/cmake/$1"
+  for target in "${@:3}"; do
+    echo "if(NOT TARGET $1::$target)
+      add_library($1::$target INTERFACE IMPORTED)
+      set_target_properties($1::$target PROPERTIES INTERFACE_LINK_OPTIONS \"$2\")
+    endif()"
+  done >"$sdk/usr/lib/cmake/$1/$1Config.cmake"
 }
 
 # Adds what the C++ library, the tools and the tests need.
 add_libraries() {
-  local name
+  local missing_names=-Wl,-undefined,dynamic_lookup
   from_conda "$sdk/usr/local" libboost-headers yaml-cpp
   ln -s /usr/include/{CLI,gmock,gtest,httplib.h,nlohmann,postgresql,prometheus} "$sdk/usr/include"
   exported_by "$(pkg-config --variable libdir libpq)/libpq.so" | stub_library libpq
-  mkdir "$sdk/usr/lib/pkgconfig"
-  pkg_config_module CLI11
-  pkg_config_module nlohmann_json
+  cmake_package CLI11 '' CLI11
+  cmake_package nlohmann_json '' nlohmann_json
   # We have only the headers of these, so the linker accepts missing names in a program that uses one.
-  for name in cpp-httplib gmock gtest_main prometheus-cpp-core; do
-    pkg_config_module "$name" -Wl,-undefined,dynamic_lookup
-  done
+  cmake_package GTest "$missing_names" gmock gtest_main
+  cmake_package httplib "$missing_names" httplib
+  cmake_package prometheus-cpp "$missing_names" core
 }

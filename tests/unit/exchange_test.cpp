@@ -2,6 +2,7 @@
 #include <fstream>
 
 #include "core/fingerprint.hpp"
+#include "core/hex.hpp"
 #include "core/http_fingerprint.hpp"
 #include "exchange_fixture.hpp"
 

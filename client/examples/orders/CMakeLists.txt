@@ -10,9 +10,9 @@ if(NOT TARGET idempotency::idempotency)
 endif()
 find_package(OpenSSL REQUIRED)
 find_package(Threads REQUIRED)
-idempotency_require_library(CLI11 CLI11::CLI11 CLI11)
+find_package(CLI11 REQUIRED)
+find_package(nlohmann_json REQUIRED)
 idempotency_require_library(httplib httplib::httplib cpp-httplib)
-idempotency_require_library(nlohmann_json nlohmann_json::nlohmann_json nlohmann_json)
 idempotency_require_library(prometheus-cpp prometheus-cpp::core prometheus-cpp-core)
 
 # As objects, the sources compile while the library is still being built.
