@@ -90,19 +90,22 @@ std::optional<Problem> Call::find_key() {
     }
     require_action(operation);
     key = header.value_or("");  // idempotency_open refuses an empty key
-    Fingerprints fingerprints = fingerprints_of(http, operation.ignored_fields);
+    fingerprints_ = fingerprints_of(http, operation.ignored_fields);
     if (!operation.ignored_fields.empty()) {
-        held_back_ = std::exchange(fingerprints.older, {});
+        held_back_ = std::exchange(fingerprints_.older, {});
     }
-    facts = store::facts_of(operation, fingerprints, actor, *key, correlation_id, service->options);
     return std::nullopt;
+}
+
+store::Opening Call::opening() const {
+    return {operation, service->options, actor, key.value(), fingerprints_, correlation_id};
 }
 
 bool Call::add_older_fingerprints(const store::Result& opened) {
     if (held_back_.empty() || !store::is_reuse(opened)) {
         return false;
     }
-    facts = store::with_older(std::move(facts), std::exchange(held_back_, {}));
+    fingerprints_.older = std::exchange(held_back_, {});
     return true;
 }
 

@@ -40,12 +40,14 @@ struct Call {
     Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
          std::shared_ptr<const http::Request> request);
 
-    /// Checks the request, and sets `actor`. If a key is to protect the request, also sets `key` and `facts`, the JSON
-    /// that describes the request to idempotency_open.
+    /// Checks the request, and sets `actor`. If a key is to protect the request, also sets `key`.
     /// @return the refusal to send, or nothing if the request may go on
     [[nodiscard]] std::optional<http::Response> admit(const std::variant<Actor, Problem>& sender);
 
-    /// Adds the fingerprints that were held back to `facts`, if idempotency_open has refused the key without them.
+    /// What idempotency_open needs to know about the request, which must have a key.
+    [[nodiscard]] store::Opening opening() const;
+
+    /// Adds the fingerprints that were held back to opening(), if idempotency_open has refused the key without them.
     /// @return whether it has added any, so that the exchange has to open again
     [[nodiscard]] bool add_older_fingerprints(const store::Result& opened);
 
@@ -95,13 +97,13 @@ struct Call {
     Actor actor;
     /// The value of the header Idempotency-Key. It is unset if the request has no key, or if the key is ignored.
     std::optional<std::string> key;
-    std::string facts;         ///< the JSON argument of idempotency_open, from store::facts_of
     bool marks_first = false;  ///< whether the key is marked before the handler runs, not at its first write
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:
     std::optional<Problem> find_key();
 
+    Fingerprints fingerprints_;
     /// The older fingerprints of an operation with ignored fields, which we send only if the current one does not
     /// match. They include the ignored fields, so they could reveal a card number in PostgreSQL's log.
     std::vector<std::string> held_back_;

@@ -1,0 +1,60 @@
+// Places the punctuation of a JSON object, and leaves the escapes to nlohmann::json.
+#include "json_object.hpp"
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+namespace idempotency {
+
+void JsonObject::add_text(std::string_view name, std::string_view text) {
+    begin_member(name);
+    append_string(text);
+}
+
+void JsonObject::add_texts(std::string_view name, std::span<const std::string> texts) {
+    begin_member(name);
+    members_ += '[';
+    std::string_view separator;
+    for (const std::string& text : texts) {
+        members_ += std::exchange(separator, ",");
+        append_string(text);
+    }
+    members_ += ']';
+}
+
+void JsonObject::add_number(std::string_view name, int number) {
+    begin_member(name);
+    members_ += std::to_string(number);
+}
+
+void JsonObject::add_bool(std::string_view name, bool truth) {
+    begin_member(name);
+    members_ += truth ? "true" : "false";
+}
+
+void JsonObject::add_object(std::string_view name, const JsonObject& object) {
+    begin_member(name);
+    members_ += object.text();
+}
+
+void JsonObject::begin_member(std::string_view name) {
+    if (!members_.empty()) {
+        members_ += ',';
+    }
+    append_string(name);
+    members_ += ':';
+}
+
+void JsonObject::append_string(std::string_view text) {
+    const auto needs_no_escape = [](char c) { return c >= ' ' && c <= '~' && c != '"' && c != '\\'; };
+    if (std::ranges::all_of(text, needs_no_escape)) {
+        members_ += '"';
+        members_ += text;
+        members_ += '"';
+    } else {
+        members_ += nlohmann::json(text).dump(-1, ' ', false, nlohmann::json::error_handler_t::replace);
+    }
+}
+
+}  // namespace idempotency
