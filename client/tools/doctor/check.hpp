@@ -1,5 +1,5 @@
 // The checks of the doctor. A check is a name and a statement that judges by itself.
-// The lists are in *_checks.cpp, next to the SQL; examine.cpp runs them.
+// The lists are in *_checks.cpp, and the statements in checks/; examine.cpp runs them.
 #pragma once
 
 #include <chrono>
@@ -67,14 +67,6 @@ struct Options {
 [[nodiscard]] std::vector<Check> cleanup_checks(std::chrono::seconds patience);
 [[nodiscard]] std::vector<Check> stored_keys_checks();
 [[nodiscard]] std::vector<Check> running_checks(std::chrono::seconds patience);
-
-/// Where pg_cron is: a row as a check gives it, or with the status "look in", the database that holds the jobs, what schedules the cleanup there, then
-/// that database quoted, then $3 to $6 of cron_job_sql.
-extern const std::string_view cron_place_sql;
-/// Rows as a check gives them, from the database that holds the jobs. $1: the examined database, $2: what schedules the cleanup,
-/// $3: the role of that job, $4: what gives it a new password, $5: a role that could replace the procedure, or '',
-/// $6: the command pg_idempotency setup, or '' if that command cannot take care of the job.
-extern const std::string_view cron_job_sql;
 
 /// A statement with the fragments that it names in braces.
 [[nodiscard]] std::string whole(std::string_view sql);
