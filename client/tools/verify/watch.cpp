@@ -2,6 +2,7 @@
 #include "watch.hpp"
 
 #include <algorithm>
+#include <boost/algorithm/string/replace.hpp>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <stdexcept>
@@ -33,7 +34,15 @@ BEGIN
   END IF;
 END $$)";
 
-/// Only a key with own commits is committed in progress, and it has the status 100 or 101 (sql/own_commits.sql). So a
+/// Puts the statuses of an attempt with own commits in the place of their names in braces.
+std::string with_statuses(std::string_view sql) {
+    std::string text(sql);
+    boost::replace_all(text, "{unmarked}", "100");
+    boost::replace_all(text, "{marked}", "101");
+    return text;
+}
+
+/// Only a key with own commits is committed in progress, and it has the status {unmarked} or {marked}. So a
 /// trigger that sees another key in progress runs in the transaction that has claimed it.
 /// All but note() can be left from the last run.
 constexpr std::string_view install_sql = R"(
@@ -116,7 +125,7 @@ BEGIN
     FOR keys IN SELECT idempotency_verify.key_tables() LOOP
       EXECUTE format($query$
         SELECT bool_or(NOT is_attempt), bool_or(is_attempt AND created_at >= began)
-        FROM %s, coalesce(response_status IN (100, 101), false) AS is_attempt, idempotency_verify.trial
+        FROM %s, coalesce(response_status IN ({unmarked}, {marked}), false) AS is_attempt, idempotency_verify.trial
         WHERE state = 'in_progress'$query$, keys)
       INTO has_key, has_attempt;
       EXIT WHEN has_key OR has_attempt;
@@ -136,7 +145,7 @@ BEGIN
     RETURN NULL;
   END $function$;
 
-  -- A stored response keeps a retry from running as a mark does, so each change from the status 100 counts.
+  -- A stored response keeps a retry from running as a mark does, so each change of an unmarked key counts.
   -- idempotency_mark turns enable_seqscan off, and with that cost the server would compile our query.
   CREATE OR REPLACE FUNCTION idempotency_verify.note_mark() RETURNS trigger
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $function$
@@ -144,9 +153,9 @@ BEGIN
     IF OLD.created_at < (SELECT began FROM idempotency_verify.trial) THEN
       RETURN NULL; -- the key of an earlier request
     END IF;
-    IF TG_OP = 'UPDATE' AND OLD.response_status = 100 AND NEW.response_status <> 100 THEN
+    IF TG_OP = 'UPDATE' AND OLD.response_status = {unmarked} AND NEW.response_status <> {unmarked} THEN
       INSERT INTO idempotency_verify.marks VALUES (pg_current_xact_id(), pg_current_snapshot(), false);
-    ELSIF TG_OP = 'DELETE' AND OLD.response_status = 101 THEN
+    ELSIF TG_OP = 'DELETE' AND OLD.response_status = {marked} THEN
       INSERT INTO idempotency_verify.marks VALUES (NULL, NULL, true);
     END IF;
     RETURN NULL;
@@ -163,7 +172,7 @@ BEGIN
     BEGIN
       EXECUTE format($query$
         CREATE TRIGGER idempotency_verify_marks AFTER UPDATE OR DELETE ON %s
-        FOR EACH ROW WHEN (OLD.state = 'in_progress' AND OLD.response_status IN (100, 101))
+        FOR EACH ROW WHEN (OLD.state = 'in_progress' AND OLD.response_status IN ({unmarked}, {marked}))
         EXECUTE FUNCTION idempotency_verify.note_mark()$query$, keys);
     EXCEPTION WHEN OTHERS THEN
       NULL; -- take() says so if it meets own commits
@@ -266,9 +275,9 @@ Watch::Watch(const std::string& conninfo, const std::vector<std::string>& ignore
 }
 
 void Watch::reset() {
-    run(install_sql);
+    run(with_statuses(install_sql));
     run(check_keys_sql);
-    run(watch_marks_sql);
+    run(with_statuses(watch_marks_sql));
     // Each table has a transaction of its own, so that we never hold one lock while we wait for another.
     for (const idempotency::Row& table : run(new_tables_sql, {ignored_})) {
         if (table[1].as<bool>()) {
