@@ -9,7 +9,7 @@ add_compile_options($<$<CXX_COMPILER_ID:GNU>:-Wno-subobject-linkage>)
 
 # Shared by all of them, with the headers that take longest to read.
 add_library(test_support STATIC support/orders_fixture.cpp support/proxy.cpp support/test_database.cpp)
-target_include_directories(test_support PUBLIC support)
+target_include_directories(test_support PUBLIC support ../client)
 target_compile_definitions(test_support PUBLIC SOURCE_FOLDER="${CMAKE_CURRENT_SOURCE_DIR}/.." BUILD_FOLDER="${CMAKE_BINARY_DIR}")
 target_link_libraries(test_support PUBLIC idempotency httplib::httplib nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL
   OpenSSL::Crypto GTest::gmock Threads::Threads)
@@ -28,7 +28,7 @@ target_link_libraries(unit_tests PRIVATE GTest::gtest_main)
 # It takes only the headers of the library.
 add_library(hidden_library SHARED integration/hidden_library.cpp)
 set_target_properties(hidden_library PROPERTIES CXX_VISIBILITY_PRESET hidden)
-target_include_directories(hidden_library PRIVATE ../client ../client/include ${CMAKE_BINARY_DIR}/include)
+target_include_directories(hidden_library PRIVATE ../client/include)
 target_link_libraries(hidden_library PRIVATE httplib::httplib)
 target_link_options(hidden_library PRIVATE $<$<PLATFORM_ID:Darwin>:LINKER:-undefined,dynamic_lookup>)
 

@@ -1,6 +1,6 @@
 // Canonical JSON: the order of members, and writing the parsed text once in that order.
 // Called by the fingerprint and by idempotency_canonical_json.
-#include "core/canonical_json.hpp"
+#include "idempotency/core/canonical_json.hpp"
 
 #include <algorithm>
 #include <bit>

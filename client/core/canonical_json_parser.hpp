@@ -6,7 +6,7 @@
 #include <cstdint>
 #include <string_view>
 
-#include "core/canonical_json.hpp"
+#include "idempotency/core/canonical_json.hpp"
 
 namespace idempotency {
 

@@ -6,7 +6,7 @@
 #include <limits>
 #include <string_view>
 
-#include "core/canonical_json.hpp"
+#include "idempotency/core/canonical_json.hpp"
 
 namespace idempotency::canonical_number {
 

@@ -1,6 +1,6 @@
 // The fingerprint of a request, on OpenSSL's SHA-256.
 // Called by the extension, the client library and idempotency-fingerprint.
-#include "core/fingerprint.hpp"
+#include "idempotency/core/fingerprint.hpp"
 
 #include <openssl/evp.h>
 

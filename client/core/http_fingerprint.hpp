@@ -7,9 +7,9 @@
 #include <string>
 #include <string_view>
 
-#include "fingerprint.hpp"
-#include "form_parser.hpp"
-#include "ignored_fields.hpp"
+#include "idempotency/core/fingerprint.hpp"
+#include "core/form_parser.hpp"
+#include "core/ignored_fields.hpp"
 
 namespace idempotency {
 

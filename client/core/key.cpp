@@ -1,6 +1,6 @@
 // Idempotency keys: the header's value, and keys that are made from other values.
 // Called by the extension and the client library.
-#include "core/key.hpp"
+#include "idempotency/core/key.hpp"
 
 #include <openssl/evp.h>
 

@@ -1,6 +1,6 @@
 // UUIDs as text.
 // Called by the extension and the client library.
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 
 namespace idempotency {
 namespace {

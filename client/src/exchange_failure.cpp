@@ -1,7 +1,7 @@
 // Decides what an exchange does after an error: it begins a new attempt, or responds with a problem.
 #include <utility>
 
-#include "core/sqlstate.hpp"
+#include "idempotency/core/sqlstate.hpp"
 #include "exchange.hpp"
 #include "idempotency/detail/failover.hpp"
 #include "retry.hpp"

@@ -11,7 +11,7 @@
 #include <typeinfo>
 #include <utility>
 
-#include "core/sqlstate.hpp"
+#include "idempotency/core/sqlstate.hpp"
 #include "idempotency/detail/failover.hpp"
 #include "program_error.hpp"
 #include "retry.hpp"

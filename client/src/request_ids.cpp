@@ -9,7 +9,7 @@
 #include <stdexcept>
 
 #include "core/hex.hpp"
-#include "core/key.hpp"
+#include "idempotency/core/key.hpp"
 #include "idempotency/context.hpp"
 #include "response_checks.hpp"
 

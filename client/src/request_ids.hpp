@@ -5,7 +5,7 @@
 #include <string>
 #include <string_view>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "idempotency/http.hpp"
 
 namespace idempotency {

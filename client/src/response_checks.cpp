@@ -7,7 +7,7 @@
 #include <string>
 #include <string_view>
 
-#include "core/canonical_json.hpp"
+#include "idempotency/core/canonical_json.hpp"
 #include "core/final_status.hpp"
 #include "program_error.hpp"
 

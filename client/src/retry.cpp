@@ -5,7 +5,7 @@
 #include <random>
 #include <string>
 
-#include "core/sqlstate.hpp"
+#include "idempotency/core/sqlstate.hpp"
 #include "idempotency/detail/usage_error.hpp"
 
 namespace idempotency::retry {

@@ -1,6 +1,6 @@
 // AtMostOnce around a handler for Boost.Beast.
 // Run by tests/integration/run.sh.
-#include "adapters/at_most_once_beast.hpp"
+#include "idempotency/adapters/at_most_once_beast.hpp"
 #include "stage_fixture.hpp"
 
 using AtMostOnceOnBeast = StageTest;

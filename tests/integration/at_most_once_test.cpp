@@ -3,7 +3,7 @@
 #include <atomic>
 #include <thread>
 
-#include "adapters/at_most_once_httplib.hpp"
+#include "idempotency/adapters/at_most_once_httplib.hpp"
 #include "proxy.hpp"
 #include "stage_fixture.hpp"
 

@@ -1,5 +1,5 @@
 // A part of a service in a shared library with hidden visibility.
-#include "adapters/httplib.hpp"
+#include "idempotency/adapters/httplib.hpp"
 
 [[gnu::visibility("default")]] std::string path_in_hidden_library() {
     return idempotency::HttplibAdapter::native().path;

@@ -8,7 +8,7 @@
 #include <sstream>
 #include <thread>
 
-#include "adapters/httplib.hpp"
+#include "idempotency/adapters/httplib.hpp"
 #include "orders_client.hpp"
 #include "orders_fixture.hpp"
 #include "stage_fixture.hpp"

@@ -11,8 +11,8 @@
 #include <future>
 #include <thread>
 
-#include "adapters/beast.hpp"
-#include "adapters/httplib.hpp"
+#include "idempotency/adapters/beast.hpp"
+#include "idempotency/adapters/httplib.hpp"
 #include "stage_fixture.hpp"
 
 namespace {

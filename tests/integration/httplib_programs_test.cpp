@@ -3,7 +3,7 @@
 #include <csignal>
 #include <thread>
 
-#include "adapters/httplib.hpp"
+#include "idempotency/adapters/httplib.hpp"
 #include "stage_fixture.hpp"
 
 std::string path_in_hidden_library();

@@ -1,6 +1,6 @@
 // The mistakes that a newcomer makes get a 500, and a log line that names them.
 // Run by tests/integration/run.sh.
-#include "adapters/at_most_once_httplib.hpp"
+#include "idempotency/adapters/at_most_once_httplib.hpp"
 #include "stage_fixture.hpp"
 
 // --- SQL parameters.

@@ -38,13 +38,11 @@ unpack_packages() {
 compile_as_one() { # NAME FILE...
   printf '#include "%s"\n' "${@:2}" |
     "${compiler[@]}" -fvisibility=hidden -Wno-subobject-linkage -DSOURCE_FOLDER="\"$PWD\"" \
-      -Iclient{,/include,/src} -I"$work/include" -Itests/support -x c++ -c - -o "$work/$1.o"
+      -Iclient{,/include,/src} -Itests/support -x c++ -c - -o "$work/$1.o"
 }
 
 # The unit tests that read bytes and numbers, with the fingerprint vectors.
 build_unit_tests() {
-  mkdir -p "$work/include/idempotency"
-  ln -s "$PWD/client/core" "$work/include/idempotency"
   compile_as_one core client/core/*.cpp
   compile_as_one protocol client/src/{,detail/,own_commits/}*.cpp
   compile_as_one tests \
@@ -55,7 +53,7 @@ build_unit_tests() {
 install_extension() {
   local headers
   headers=$root$("$pg_config" --includedir-server)
-  tests/support/files.sh | grep -E '^(extension|client/core|sql)/' | xargs cp --parents -t "$work"
+  tests/support/files.sh | grep -E '^(extension|client/core|client/include|sql)/' | xargs cp --parents -t "$work"
   make -s -C "$work/extension" install DESTDIR="$root" PG_CONFIG="$pg_config" WERROR=1 \
     CC="${compiler[*]}" CXX="${compiler[*]}" CFLAGS= CXXFLAGS=-fPIC \
     includedir_server="$headers" PG_CPPFLAGS="-I../client -isystem $headers"

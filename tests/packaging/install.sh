@@ -42,7 +42,7 @@ with_pkg_config() { # PREFIX
 # Nothing is left for the install, which runs as root.
 whole_extension() {
   mkdir "$work/sources"
-  tar -c --exclude='*.o' --exclude='*.so' extension client/core sql | tar -x -C "$work/sources"
+  tar -c --exclude='*.o' --exclude='*.so' extension client/core client/include sql | tar -x -C "$work/sources"
   grep -q -- '-o pg_idempotency\.so' <<<"$(make --dry-run -C "$work/sources/extension" PG_CONFIG="$pg_config")"
 }
 extension_files() {
@@ -72,11 +72,11 @@ wrong_exports() { tests/packaging/symbols.py "$(find "$work/root" -name libidemp
 # With FetchContent, the folders of the application come first. This one has a file for each name that we use.
 headers_beside_namesakes() {
   local file
-  for file in $(cd client && ls core/*.hpp) $(cd client/include/idempotency && ls ./*.hpp detail/*.hpp); do
+  for file in $(cd client/include/idempotency && ls ./*.hpp core/*.hpp detail/*.hpp); do
     install -D <(echo '#error "a header of the application"') "$work/application/$file"
   done
   find "$work/root/usr/include" -name '*.hpp' ! -path '*/adapters/*' -printf '#include <%P>\n' |
-    g++ -std=c++20 -x c++ -E -I"$work/application" -Iclient -Iclient/include -I"$build/include" - >/dev/null
+    g++ -std=c++20 -x c++ -E -I"$work/application" -Iclient/include - >/dev/null
 }
 tools() {
   local tool=$work/root/usr/bin name

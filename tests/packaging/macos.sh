@@ -16,7 +16,7 @@ exports_what_it_does_on_linux() {
 check_extension() {
   # PGXS passes on the server's options, and Postgres.app is built for an old macOS.
   make_server -mmacosx-version-min=11.0
-  tests/support/files.sh | grep -E '^(extension|client/core|sql)/' | xargs cp --parents -t "$work"
+  tests/support/files.sh | grep -E '^(extension|client/core|client/include|sql)/' | xargs cp --parents -t "$work"
   test_that 'the extension links for macOS' \
     make -C "$work/extension" system=Darwin PG_CONFIG="$toolchain/pg_config" WERROR=1
   test_that 'it exports the same names as on Linux' exports_what_it_does_on_linux

@@ -83,6 +83,6 @@ test_that 'libpq 13 is refused' ends_with 1 'unsuitable version "13' cmake -S cl
 unset CXX
 
 mkdir "$work/sources"
-tar -c --exclude='*.o' --exclude='*.d' --exclude='*.so' extension client/core sql | tar -x -C "$work/sources"
+tar -c --exclude='*.o' --exclude='*.d' --exclude='*.so' extension client/core client/include sql | tar -x -C "$work/sources"
 start_server
 test_that 'the extension works with Clang and libc++' extension_works

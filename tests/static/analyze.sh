@@ -10,7 +10,7 @@ jobs=${JOBS:-$(nproc)}
 server=$("$pg_config" --includedir-server)
 cmake -S client -B "$build" -DCMAKE_EXPORT_COMPILE_COMMANDS=ON -DIDEMPOTENCY_TESTS=OFF >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
 # As PGXS compiles them; the server's headers count as the system's.
-extension=(-std=c++20 '-DIDEMPOTENCY_VERSION=""' -Iextension -Iclient -isystem "$server")
+extension=(-std=c++20 '-DIDEMPOTENCY_VERSION=""' -Iextension -Iclient -Iclient/include -isystem "$server")
 export build server
 tidy() { # SOURCE
   local log
@@ -31,11 +31,9 @@ printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d 
 # A parameter of a statement is made from a value without a word, that is what it is for.
 # The readers of settings share one type. In two files cppcheck misses the use of a member, such as in a catch clause.
 # The constructor of Service is released with its parameter by value.
-# In transaction.hpp, cppcheck takes the template parameter Value, a character or an enum, for the class of that name.
 findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
   --suppress=unusedStructMember:{extension/settings.cpp,extension/started_keys.cpp} --suppress=passedByValue:client/src/service.cpp \
-  --suppress=passedByValue:client/include/idempotency/transaction.hpp \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
-  -DPG_VERSION_NUM=180000 -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -Iclient/adapters -Iextension -iclient/examples/orders client extension 2>&1)
+  -DPG_VERSION_NUM=180000 -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -I"$build/doctor" -Iextension -iclient/examples/orders client extension 2>&1)
 test_nothing cppcheck "$findings"

@@ -14,19 +14,25 @@ includes() { # ROOT FOLDER...
 server_header='postgres\.h|(access|catalog|common|commands|executor|funcapi|fmgr|lib|mb|miscadmin|nodes|parser|port|storage|tcop|utils|varatt)[/.].*h'
 
 # Each rule: a name, then what breaks it in the tree at $1.
-core_includes_only_core() { includes "$1" client/core | grep -E ': .*(\.hpp|\.h)$' | grep -vE ': (core/|openssl/|[a-z_]+\.hpp$)' || true; }
+core_includes_only_core() {
+  includes "$1" client/core client/include/idempotency/core | grep -E ': .*(\.hpp|\.h)$' | grep -vE ': ((idempotency/)?core/|openssl/)' || true
+}
 server_and_client_meet_in_core() {
-  includes "$1" extension | grep -E ': (idempotency/|.*client/|\.\./)' || true
+  includes "$1" extension | grep -E ': (idempotency/|.*client/|\.\./)' | grep -v ': idempotency/core/' || true
   includes "$1" client | grep -E ': .*extension/|: pg/' || true
 }
 # The examples are applications, and applications may have libpq connections of their own.
-libpq_only_in_its_driver() { includes "$1" client extension | grep -E ': (libpq-fe\.h|postgresql/libpq)' | grep -vE '^client/(src/libpq|examples|adapters)/' || true; }
+libpq_only_in_its_driver() { includes "$1" client extension | grep -E ': (libpq-fe\.h|postgresql/libpq)' | grep -vE '^client/(src/libpq|examples|include/idempotency/adapters)/' || true; }
 json_library_not_in_core_or_headers() { includes "$1" client/core client/include extension | grep -E ': nlohmann/' || true; }
 server_headers_only_in_pg() { includes "$1" extension client | grep -E ": ($server_header)\$" | grep -v '^extension/pg/' || true; }
-public_headers_are_self_contained() { includes "$1" client/include | grep -E '\.(hpp|h)$' | grep -vE ': (idempotency/|stddef\.h$|[a-z_]+$)' || true; }
+# An adapter also includes its library, and its own parts.
+public_headers_are_self_contained() {
+  includes "$1" client/include | grep -v '^client/include/idempotency/adapters/' | grep -E '\.(hpp|h)$' |
+    grep -vE ': (idempotency/|stddef\.h$|[a-z_]+$)' || true
+}
 # Values travel as parameters. These files join SQL from text, but only with numbers, constants and quoted names.
-joins_sql='client/adapters/detail/libpqxx/(checks|savepoint|session)\.hpp|client/examples/orders/demo_behaviour\.cpp'
-joins_sql+='|client/src/(deferred_checks|store|libpq/local_state|libpq/logins|libpq/message)\.cpp|extension/cleanup\.cpp'
+joins_sql='client/include/idempotency/adapters/detail/libpqxx/(checks|savepoint|session)\.hpp|client/examples/orders/demo_behaviour\.cpp'
+joins_sql+='|client/src/(deferred_checks|installation|store|libpq/local_state|libpq/logins|libpq/message)\.cpp|client/src/libpq/version_check\.hpp|extension/cleanup\.cpp'
 sql_word='(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|TRUNCATE|LOCK|CALL|DO|SET|FROM|WHERE|VALUES|RAISE)'
 sql_is_not_joined_from_values() {
   (cd "$1" && find client extension -name '*.cpp' -o -name '*.hpp' | sort |
@@ -42,7 +48,7 @@ for rule in "${rules[@]}"; do test_nothing "$rule" "$("$rule" .)"; done
 bad=$work/bad
 breaks() { # RULE FILE INCLUDE
   rm -rf "$bad"
-  mkdir -p "$bad"/{client/{core,src,include},extension/pg} "$bad/$(dirname "$2")"
+  mkdir -p "$bad"/{client/{core,src,include/idempotency/core},extension/pg} "$bad/$(dirname "$2")"
   echo "#include $3" >"$bad/$2"
   test_that "$1 sees $3 in $2" [ -n "$("$1" "$bad")" ]
 }
@@ -56,7 +62,7 @@ breaks json_library_not_in_core_or_headers client/include/a.hpp '<nlohmann/json.
 breaks server_headers_only_in_pg extension/a.cpp '<postgres.h>'
 breaks server_headers_only_in_pg extension/a.cpp '<utils/builtins.h>'
 breaks public_headers_are_self_contained client/include/a.hpp '"attempts.hpp"'
-breaks public_headers_are_self_contained client/include/a.hpp '"core/uuid.hpp"'
+breaks public_headers_are_self_contained client/include/a.hpp '"core/hex.hpp"'
 breaks sql_is_not_joined_from_values client/src/a.cpp '"SELECT " + name'
 breaks sql_is_not_joined_from_values extension/a.cpp 'sql + " WHERE key = "'
 

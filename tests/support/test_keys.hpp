@@ -6,7 +6,7 @@
 #include <random>
 #include <string>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 
 /// A new UUIDv7 in text form.
 [[nodiscard]] inline std::string new_key() {

@@ -4,7 +4,7 @@
 
 #include <string>
 
-#include "core/canonical_json.hpp"
+#include "idempotency/core/canonical_json.hpp"
 
 namespace {
 

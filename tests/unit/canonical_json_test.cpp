@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "core/canonical_json.hpp"
+#include "idempotency/core/canonical_json.hpp"
 
 namespace {
 

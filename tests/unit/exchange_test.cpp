@@ -1,7 +1,7 @@
 // Each transition of the protocol without I/O: requests, failures and concurrent retries.
 #include <fstream>
 
-#include "core/fingerprint.hpp"
+#include "idempotency/core/fingerprint.hpp"
 #include "core/hex.hpp"
 #include "core/http_fingerprint.hpp"
 #include "exchange_fixture.hpp"

@@ -9,7 +9,7 @@
 #include <string>
 
 #include "core/final_status.hpp"
-#include "core/fingerprint.hpp"
+#include "idempotency/core/fingerprint.hpp"
 
 namespace {
 

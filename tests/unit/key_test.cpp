@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "core/key.hpp"
+#include "idempotency/core/key.hpp"
 
 namespace {
 

@@ -7,7 +7,7 @@ has_one_error() { # TEXT EXPRESSION
     'enum class Color { red }; enum Visibility { hidden, shown };' \
     "void use(const Value& value, Transaction& transaction) { (void)$2; }" >"$work/wrong.cpp"
   ends_with 1 "$1" env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
-    -Iclient -isystem client/include -I"$build/include" "$work/wrong.cpp" &&
+    -isystem client/include "$work/wrong.cpp" &&
     [ "$(grep -c 'error: ' "$work/said")" = 1 ]
 }
 
@@ -38,7 +38,7 @@ void use(Transaction& tx, const Operation& operation, Actor& actor, std::string 
 CPP
 fails_where_a_context_dangles() {
   ends_with 1 'no matching' env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
-    -Iclient -isystem client/include -I"$build/include" "$work/contexts.cpp" &&
+    -isystem client/include "$work/contexts.cpp" &&
     diff <(grep -n dangles "$work/contexts.cpp" | cut -d : -f1) <(grep 'contexts.cpp:.*error: ' "$work/said" | cut -d : -f2)
 }
 test_that 'a Context from temporaries' fails_where_a_context_dangles

@@ -41,7 +41,7 @@ def errors() -> dict[str, str]:
     source = PREAMBLE + "void use() {\n#line 1\n" + "".join(f"(void){c};\n" for c in calls) + "}"
     packages = ["pkg-config", "--cflags", "libpqxx", "libpq", "cpp-httplib"]
     flags = subprocess.check_output(packages, text=True).split()
-    flags += ["-isystem", "client/include", "-isystem", os.getenv("BUILD", "build") + "/include"]
+    flags += ["-isystem", "client/include"]
     command = [os.getenv("CXX", "c++"), "-std=c++20", "-fsyntax-only", *flags, "-xc++", "-"]
     english = os.environ | {"LC_ALL": "C"}
     compiler = subprocess.run(

@@ -3,7 +3,7 @@
 
 #include <string>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 
 using idempotency::Uuid;
 

@@ -6,7 +6,7 @@
 #include <regex>
 #include <stdexcept>
 
-#include "core/key.hpp"
+#include "idempotency/core/key.hpp"
 #include "exchange_fixture.hpp"
 #include "src/log_text.hpp"
 #include "src/sql_text.hpp"

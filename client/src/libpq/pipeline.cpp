@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "connection_state.hpp"
-#include "core/key.hpp"
+#include "idempotency/core/key.hpp"
 #include "idempotency/detail/usage_error.hpp"
 #include "socket.hpp"
 

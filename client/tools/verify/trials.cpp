@@ -6,7 +6,7 @@
 #include <future>
 #include <random>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 
 namespace verify {
 namespace {

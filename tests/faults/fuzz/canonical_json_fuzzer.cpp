@@ -9,7 +9,7 @@
 #include <nlohmann/json.hpp>
 #include <string>
 
-#include "core/fingerprint.hpp"
+#include "idempotency/core/fingerprint.hpp"
 
 namespace {
 

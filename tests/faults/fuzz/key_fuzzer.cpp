@@ -7,7 +7,7 @@
 #include <regex>
 #include <string>
 
-#include "core/key.hpp"
+#include "idempotency/core/key.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
     const auto bytes = std::make_unique<char[]>(size);

@@ -8,8 +8,8 @@
 #include <string>
 #include <string_view>
 
-#include "canonical_json.hpp"  // beside this file, in the source tree and installed
-#include "export.hpp"
+#include "idempotency/core/canonical_json.hpp"
+#include "idempotency/core/export.hpp"
 
 namespace idempotency {
 

@@ -10,7 +10,7 @@
 #include <string>
 #include <string_view>
 
-#include "export.hpp"
+#include "idempotency/core/export.hpp"
 
 namespace idempotency {
 

@@ -8,7 +8,7 @@
 #include <string_view>
 #include <vector>
 
-#include "export.hpp"
+#include "idempotency/core/export.hpp"
 
 namespace idempotency {
 

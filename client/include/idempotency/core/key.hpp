@@ -7,8 +7,8 @@
 #include <span>
 #include <string_view>
 
-#include "export.hpp"
-#include "uuid.hpp"  // beside this file, in the source tree and installed
+#include "idempotency/core/export.hpp"
+#include "idempotency/core/uuid.hpp"
 
 namespace idempotency {
 
