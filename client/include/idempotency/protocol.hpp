@@ -1,6 +1,6 @@
 // The protocol without I/O. An Exchange says what to do next for one request, and a database driver reports the result.
-// This file includes no database header. docs/protocol.md has the rules, and src/exchange.cpp follows them from top to
-// bottom.
+// This file includes no database header. docs/protocol.md has the rules, and src/one_transaction/exchange.cpp follows
+// them from top to bottom.
 //
 //     Exchange exchange(service, operation, request);
 //     Next next = exchange.start(actor);
