@@ -47,8 +47,8 @@ whole_extension() {
 }
 extension_files() {
   local file version
-  version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
-  for file in pg_idempotency.so pg_idempotency.control $(cut -c 67- sql/released/scripts.sha256) "pg_idempotency--*--$version.sql" "pg_idempotency--$version.sql"; do
+  version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/extension/pg_idempotency.control)
+  for file in pg_idempotency.so pg_idempotency.control $(tests/support/release.sh versions | sed "s/.*/pg_idempotency--&--$version.sql/") "pg_idempotency--$version.sql"; do
     [ -n "$(find "$work/root" -name "$file")" ] || { echo "$file is missing"; return 1; }
   done
 }
@@ -87,7 +87,7 @@ tools() {
 # The link is relative, so it finds the migrations of its own prefix, wherever that is.
 command_works() { # PREFIX
   [ "$(realpath "$1/bin/pg_idempotency")" = "$(realpath "$1/share/idempotency/migrations/migrate")" ] &&
-    ends_with 0 'setup CONNINFO' "$1/bin/pg_idempotency" --help && "$1/bin/pg_idempotency" lint
+    ends_with 0 'setup CONNINFO' "$1/bin/pg_idempotency" --help && "$1/bin/pg_idempotency" script >/dev/null
 }
 command_under_another_prefix() { cmake --install "$work/build" --prefix "$work/moved" && command_works "$work/moved"; }
 # Prints the verbs and options of the usage that the page lacks.
@@ -97,7 +97,11 @@ missing_in_the_man_page() {
     grep -qE -e "^\.BI? $word( |$)" "$work/root/usr/share/man/man1/pg_idempotency.1" || echo "$word"
   done
 }
-migrations() { diff -r migrations "$work/root/usr/share/idempotency/migrations" && diff -r -x 'pg_idempotency*' -x partitions.sql -x update.sql -x released -x '*.sh' -x README.md sql "$work/root/usr/share/idempotency/sql" && "$work/root/usr/share/idempotency/migrations/migrate" lint; }
+migrations() {
+  local installed=$work/root/usr/share/idempotency
+  diff -r migrations "$installed/migrations" && diff -r -x extension -x README.md -x release.sh sql "$installed/sql" &&
+    cmp <("$installed/migrations/migrate" script) <(migrations/migrate script)
+}
 
 # PGXN's specification 1.0.0: what it requires, in the forms that it requires.
 meta_json() {
@@ -110,14 +114,14 @@ for name in ("name", "version", "abstract", "maintainer", "license", "provides",
 assert re.fullmatch(r"[^\s/\\\x00-\x1f]{2,}", meta["name"]) and version.fullmatch(meta["version"])
 assert meta["license"] == "postgresql" and meta["meta-spec"]["version"] == "1.0.0"
 for name, extension in meta["provides"].items():
-    assert os.path.exists(f"sql/{name}.control") and version.fullmatch(extension["version"])
+    assert os.path.exists(f"sql/extension/{name}.control") and version.fullmatch(extension["version"])
     assert os.path.exists(extension["file"]) and os.path.exists(extension["docfile"])
 PYTHON
 }
 # The extension has two numbers, everything else a third.
 one_version() {
   local control
-  control=$(sed -n "s/^default_version = '\(.*\)'/\1.0/p" sql/pg_idempotency.control)
+  control=$(sed -n "s/^default_version = '\(.*\)'/\1.0/p" sql/extension/pg_idempotency.control)
   diff <(printf '%s\n' "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control" "$control") <(
     python3 -c 'import json; meta = json.load(open("META.json")); print(meta["version"], meta["provides"]["pg_idempotency"]["version"], sep="\n")'
     sed -n 's/^ *"version": "\(.*\)",/\1/p' package.json client/node/package.json
@@ -147,7 +151,6 @@ test_that no_header_of_the_application_is_taken_for_ours headers_beside_namesake
 test_that the_license cmp LICENSE "$work/root/usr/share/doc/idempotency/LICENSE"
 test_that tools_and_their_man_pages tools
 test_that migrations_and_their_script migrations
-test_that the_steps_of_the_setup diff -r sql/setup "$work/root/usr/share/idempotency/sql/setup"
 test_that pg_idempotency_is_migrate command_works "$work/root/usr"
 test_that pg_idempotency_is_migrate_under_another_prefix command_under_another_prefix
 test_that its_man_page_has_all_verbs_and_options finds_nothing missing_in_the_man_page

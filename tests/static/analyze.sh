@@ -33,7 +33,7 @@ printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d 
 # The constructor of Service is released with its parameter by value.
 findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
-  --suppress=unusedStructMember:{extension/settings.cpp,extension/started_keys.cpp} --suppress=passedByValue:client/src/service.cpp \
+  --suppress=unusedStructMember:{extension/settings.cpp,extension/keys/started_keys.cpp} --suppress=passedByValue:client/src/service.cpp \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
   -DPG_VERSION_NUM=180000 -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -I"$build/doctor" -Iextension -iclient/examples/orders client extension 2>&1)
 test_nothing cppcheck "$findings"

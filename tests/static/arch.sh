@@ -32,7 +32,7 @@ public_headers_are_self_contained() {
 }
 # Values travel as parameters. These files join SQL from text, but only with numbers, constants and quoted names.
 joins_sql='client/include/idempotency/adapters/detail/libpqxx/(checks|savepoint|session)\.hpp|client/examples/orders/demo_behaviour\.cpp'
-joins_sql+='|client/src/(deferred_checks|installation|store|libpq/local_state|libpq/logins|libpq/message)\.cpp|client/src/libpq/version_check\.hpp|extension/cleanup\.cpp'
+joins_sql+='|client/src/(deferred_checks|installation|store|libpq/local_state|libpq/logins|libpq/message)\.cpp|client/src/libpq/version_check\.hpp|extension/keys/cleanup\.cpp'
 sql_word='(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|TRUNCATE|LOCK|CALL|DO|SET|FROM|WHERE|VALUES|RAISE)'
 sql_is_not_joined_from_values() {
   (cd "$1" && find client extension -name '*.cpp' -o -name '*.hpp' | sort |
@@ -55,7 +55,7 @@ breaks() { # RULE FILE INCLUDE
 breaks core_includes_only_core client/core/a.cpp '"idempotency/http.hpp"'
 breaks core_includes_only_core client/core/a.cpp '<nlohmann/json.hpp>'
 breaks server_and_client_meet_in_core extension/a.cpp '"idempotency/http.hpp"'
-breaks server_and_client_meet_in_core client/src/a.cpp '"../../extension/begin.hpp"'
+breaks server_and_client_meet_in_core client/src/a.cpp '"../../extension/keys/begin.hpp"'
 breaks libpq_only_in_its_driver client/include/a.hpp '<libpq-fe.h>'
 breaks libpq_only_in_its_driver client/src/a.cpp '<libpq-fe.h>'
 breaks json_library_not_in_core_or_headers client/include/a.hpp '<nlohmann/json.hpp>'
@@ -81,9 +81,10 @@ layers_see() { # PART FINDING FILE LINES: with these lines at the end of a file,
   if [ -e "$3" ]; then cp "$3" "$copy/$3"; else rm "$copy/$3"; fi
 }
 package=client/python/pg_idempotency
-layers_see extension 'begin.cpp (keys) imports http/end_request.hpp' extension/begin.cpp '#include "http/end_request.hpp"'
+layers_see extension 'begin.cpp (keys) imports http/end_request.hpp' extension/keys/begin.cpp '#include "http/end_request.hpp"'
 layers_see extension 'pg/spi.cpp (pg) imports settings.hpp' extension/pg/spi.cpp '#include "settings.hpp"'
 layers_see cpp 'store.cpp (protocol) imports libpq/pipeline.hpp' client/src/store.cpp '#include "libpq/pipeline.hpp"'
+layers_see cpp 'other guarantee' client/src/one_transaction/steps.cpp '#include "own_commits/waiting.hpp"'
 layers_see node 'transaction/pool.js (transaction) imports store.js' client/node/transaction/pool.js "require('../store.js');"
 layers_see node 'cycle: .*exchange/route.js' client/node/exchange/route.js "require('../exchange');"
 layers_see node 'other guarantee' client/node/transaction/pool.js "require('../own_commits/watch.js');"

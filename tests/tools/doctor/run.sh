@@ -12,7 +12,7 @@ export STOCK_CLUSTER=$cluster PATH=$PWD/tests/support/stock:$PATH # a remedy wri
 # The command line outweighs what a test stores with ALTER SYSTEM.
 sed -i 's/"-c" "fsync=o[nf]*"//g' "$cluster/data/postmaster.opts"
 tests/support/cluster.sh restart "$cluster"
-version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/pg_idempotency.control)
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/extension/pg_idempotency.control)
 
 for part in installation bookkeeping configuration running multixacts hashed_keys; do
   # shellcheck disable=SC1090

@@ -1,8 +1,8 @@
 -- Checks that each name in bookkeeping_tables is a table.
 --
--- sql/bookkeeping.sql looks a name up on the search path of its caller, so this tries the path of
--- each service. A service can also set its path itself. So a name that several schemas have, as
--- with one for each tenant, is no fault.
+-- sql/requests/bookkeeping.sql looks a name up on the search path of its caller, so this tries the
+-- path of each service. A service can also set its path itself. So a name that several schemas
+-- have, as with one for each tenant, is no fault.
 WITH {key_table}, {stored_setting}, writer AS (
   SELECT r.oid, r.rolname, r.rolsuper FROM key_table AS t, pg_roles AS r
   WHERE r.rolcanlogin AND has_table_privilege(r.oid, t.oid, 'INSERT')

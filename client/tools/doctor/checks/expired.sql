@@ -1,7 +1,7 @@
 -- Checks that the cleanup keeps up.
 --
 -- idempotency_stats reads the index on expires_at, and stops counting at 10,000. Keys wait for
--- their partition as long as extension/cleanup.cpp lets them.
+-- their partition as long as extension/keys/cleanup.cpp lets them.
 WITH {key_table}, lag AS (
   SELECT now() - stats.earliest_expiry AS lag,
     CASE WHEN stats.expired < 10000 THEN stats.expired::text ELSE '10,000 or more' END AS expired,

@@ -1,7 +1,7 @@
 -- Checks the roles and their privileges.
 --
--- The grants of idempotency_install_grants in sql/install.sql. This asks the catalog what the group
--- roles may do, so the result does not depend on who runs the doctor.
+-- The grants of idempotency_install_grants in sql/install/grants.sql. This asks the catalog what
+-- the group roles may do, so the result does not depend on who runs the doctor.
 WITH {key_table}, {schema_holder}, granted (role, object, privilege) AS (VALUES
   ('idempotency_app', 'idempotency_keys', 'SELECT'),
   ('idempotency_app', 'idempotency_keys', 'INSERT'),
@@ -75,7 +75,7 @@ WITH {key_table}, {schema_holder}, granted (role, object, privilege) AS (VALUES
   FROM public_routine AS p, pg_roles AS r
   WHERE r.rolname IN (SELECT role FROM granted)
   AND NOT has_function_privilege(r.oid, p.oid, 'EXECUTE')
-), our_table AS (  -- sql/install.sql has the same rules for principals and for default privileges
+), our_table AS (  -- sql/install has the same rules for principals and for default privileges
   SELECT c.oid, c.relname, c.relacl, c.relowner, c.relnamespace, c.relrowsecurity
   FROM installed AS n JOIN pg_class AS c ON c.relnamespace = n.oid
   WHERE c.relname IN ('idempotency_keys', 'idempotency_settings')

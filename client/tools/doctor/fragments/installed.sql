@@ -1,4 +1,4 @@
--- The schema of the extension, or of the functions of sql/portable.sql.
+-- The schema of the extension, or of the SQL-only installation.
 installed AS (
   SELECT n.oid, n.nspname, e.oid IS NULL AS portable
   FROM pg_namespace AS n LEFT JOIN pg_extension AS e ON e.extname = 'pg_idempotency'

@@ -96,7 +96,7 @@ public:
 
     // --- The handler.
 
-    /// @throws Error, and ProgramError if the database has to be updated
+    /// @throws Error, and ProgramError if deferred constraints cannot be checked
     void enter_handler() {
         checks_.begin(watch_->raw(), start_.value().needs_checks);
         is_in_handler_ = true;
