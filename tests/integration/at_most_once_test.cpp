@@ -40,6 +40,34 @@ protected:
                                    idempotency::AtMostOnceOptions{.observer = &observer}};
 };
 
+/// The first request after an outage claims and marks its key in separate statements.
+class AfterAnOutage : public AtMostOnceTest {
+protected:
+    AfterAnOutage() {
+        order(request(new_key()));  // it finds the schema
+        runs = 0;
+        before = [this, request_thread = std::this_thread::get_id()](const std::string&) {
+            if (std::this_thread::get_id() != request_thread) {
+                has_ended_.wait(false);  // the background thread would tell the service that the outage is over
+            } else if (is_down_) {
+                throw std::runtime_error("no connection");
+            }
+        };
+        order(request(new_key()));
+        is_down_ = false;
+    }
+
+    ~AfterAnOutage() override {
+        has_ended_ = true;
+        has_ended_.notify_all();
+        once.reset();
+    }
+
+private:
+    bool is_down_ = true;
+    std::atomic<bool> has_ended_ = false;
+};
+
 }  // namespace
 
 TEST_F(AtMostOnceTest, OneLostReplyToEachStatementDoesNoHarm) {
@@ -121,8 +149,7 @@ TEST_F(AtMostOnceTest, ThrownResponseIsTreatedLikeAReturnedOne) {
     EXPECT_THROW((void)throwing("", 400), int);  // without a key, the server handles it
 }
 
-TEST_F(AtMostOnceTest, MarkWithoutAReplyFreesTheKeyAndDoesNotRunTheHandler) {
-    is_before_1_7 = true;
+TEST_F(AfterAnOutage, MarkWithoutAReplyFreesTheKeyAndDoesNotRunTheHandler) {
     after = [](const std::string& sql) {
         if (calls(sql, "mark")) {
             throw std::runtime_error("card 4711");
@@ -136,8 +163,7 @@ TEST_F(AtMostOnceTest, MarkWithoutAReplyFreesTheKeyAndDoesNotRunTheHandler) {
     EXPECT_EQ(order(request(key)).status, 201);
 }
 
-TEST_F(AtMostOnceTest, RefusedMarkDoesNotRunTheHandler) {
-    is_before_1_7 = true;
+TEST_F(AfterAnOutage, RefusedMarkDoesNotRunTheHandler) {
     after = [this](const std::string& sql) {
         if (calls(sql, "open")) {  // as after a crash that has lost the claim
             database.value("DELETE FROM idempotency_keys");
