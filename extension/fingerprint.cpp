@@ -1,10 +1,10 @@
 // idempotency_fingerprint and idempotency_key, on the core that the client library uses too.
-#include "core/fingerprint.hpp"
+#include "idempotency/core/fingerprint.hpp"
 
 #include <string>
 #include <vector>
 
-#include "core/key.hpp"
+#include "idempotency/core/key.hpp"
 #include "pg/encoding.hpp"
 
 namespace idempotency {

@@ -2,7 +2,7 @@
 // Used wherever the extension raises one.
 #pragma once
 
-#include "core/sqlstate.hpp"
+#include "idempotency/core/sqlstate.hpp"
 #include "pg/server.hpp"
 
 namespace idempotency::sqlstates {

@@ -33,7 +33,7 @@ done
 {
   printf '# C++ reference\n\nThe public headers of the library.\n\n```{toctree}\n:maxdepth: 1\n\n'
   for header in at_most_once message protocol blocking own_commits own_commits_blocking service operation context stage http problem transaction keyed_request pool observer error version; do echo "include/idempotency/$header.hpp"; done |
-    cat - <(cd client && ls adapters/*.hpp core/{canonical_json,fingerprint,key,sqlstate,uuid}.hpp) |
+    cat - <(cd client && ls include/idempotency/{adapters/*,core/{canonical_json,fingerprint,key,sqlstate,uuid}}.hpp) |
     while IFS= read -r header; do
       page=$(basename "${header%.*}")
       echo "$page"

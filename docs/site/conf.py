@@ -40,7 +40,7 @@ def source_links(app, page, source):
         target = os.path.normpath(os.path.join(folder, match[2]))
         header = "cpp" if target.endswith("client/include/idempotency") else os.path.splitext(os.path.basename(target))[0]
         reference = os.path.join(app.srcdir, "reference", header + ".md")
-        if re.search(r"client/(include|adapters|core)/", target) and os.path.exists(reference):
+        if re.search(r"client/include/", target) and os.path.exists(reference):
             return f"[{match[1]}]({os.path.relpath(reference, folder)})"
         return f"`{match[1].strip('`')}`" if os.path.isdir(target) else match[0]
 

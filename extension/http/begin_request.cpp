@@ -2,11 +2,11 @@
 // idempotency_end_with_headers. They share their rules with idempotency_open and idempotency_close.
 #include <string>
 
-#include "core/key.hpp"
 #include "http/end_request.hpp"
 #include "http/labels.hpp"
 #include "http/principals.hpp"
 #include "http/refusals.hpp"
+#include "idempotency/core/key.hpp"
 #include "keys/begin.hpp"
 #include "settings.hpp"
 #include "sqlstates.hpp"

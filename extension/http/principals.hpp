@@ -1,7 +1,7 @@
 // Reads and writes the table of principals, which is the table that the foreign key of idempotency_keys refers to.
 #pragma once
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 
 namespace idempotency {
 

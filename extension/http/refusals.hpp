@@ -5,8 +5,8 @@
 #include <optional>
 #include <string_view>
 
-#include "core/key.hpp"
 #include "http/http_response.hpp"
+#include "idempotency/core/key.hpp"
 #include "keys/begin.hpp"
 
 namespace idempotency {

@@ -9,7 +9,7 @@
 #include <string_view>
 #include <vector>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "pg/arguments.hpp"
 
 namespace idempotency {

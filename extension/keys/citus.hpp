@@ -6,7 +6,7 @@
 
 #include <vector>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "pg/server.hpp"
 
 namespace idempotency::citus {

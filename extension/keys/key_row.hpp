@@ -4,7 +4,7 @@
 #include <cstdint>
 #include <optional>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "pg/server.hpp"
 #include "statuses.h"
 

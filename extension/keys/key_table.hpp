@@ -6,7 +6,7 @@
 #include <optional>
 #include <string>
 
-#include "core/uuid.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "keys/citus.hpp"
 #include "keys/key_row.hpp"
 #include "pg/spi.hpp"

@@ -8,8 +8,8 @@
 #include <string_view>
 #include <vector>
 
-#include "core/fingerprint.hpp"
-#include "core/uuid.hpp"
+#include "idempotency/core/fingerprint.hpp"
+#include "idempotency/core/uuid.hpp"
 #include "pg/boundary.hpp"
 
 namespace pg {

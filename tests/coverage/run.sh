@@ -20,7 +20,7 @@ find "$build" -name '*.gcda' -delete
 # The extension is built in a copy of the sources. Its counts are written by the server's user, so to a folder that is open to him.
 copy=$(realpath "$build")/server
 mkdir -p "$copy" "$work/counts"
-tar -c --exclude='*.o' --exclude='*.so' --exclude='*.d' --exclude='*.gc*' extension client/core sql migrations tests/regress tests/isolation tests/vectors tests/support |
+tar -c --exclude='*.o' --exclude='*.so' --exclude='*.d' --exclude='*.gc*' extension client/core client/include sql migrations tests/regress tests/isolation tests/vectors tests/support |
   tar -x -C "$copy"
 make -s -j "$jobs" -C "$copy/extension" INSTRUMENT="$flags"
 chmod 777 "$work/counts"
@@ -53,6 +53,6 @@ part() { # NAME TRACEFILE ROOT FILTER
   if python3 -c "import sys; sys.exit($percent < $minimum)"; then ok "$1: $percent percent of the lines"; else not_ok "$1: $percent percent of the lines, less than $minimum"; fi
 }
 part core "$work/client.json" . client/core/
-part library "$work/client.json" . 'client/(src|include)/'
+part library "$work/client.json" . 'client/(src|include)/(?!idempotency/adapters/)'
 part tools "$work/client.json" . client/tools/
 part extension "$work/extension.json" "$copy" extension/

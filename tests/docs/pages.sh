@@ -13,7 +13,7 @@ broken_links() {
 }
 undocumented_sqlstates() {
   local code
-  for code in $(grep -oE 'IK[0-9]{3}' client/core/sqlstate.hpp | sort -u); do
+  for code in $(grep -oE 'IK[0-9]{3}' client/include/idempotency/core/sqlstate.hpp | sort -u); do
     grep -q "$code" docs/errors.md || echo "$code"
   done
 }
@@ -51,7 +51,7 @@ holds() { # NAME CHECK COMMAND
 }
 holds links broken_links 'echo "[a](planted.md)" >>docs/sql.md'
 holds pages_of_packages_stand_alone links_out_of_packages 'echo "[a](../planted.md)" >>client/node/README.md'
-holds errors_md_lists_every_sqlstate undocumented_sqlstates 'echo IK999 >>client/core/sqlstate.hpp'
+holds errors_md_lists_every_sqlstate undocumented_sqlstates 'echo IK999 >>client/include/idempotency/core/sqlstate.hpp'
 holds configuration_md_lists_every_setting undocumented_settings 'echo \"idempotency.planted\" >>extension/settings.cpp'
 holds comments_point_to_examples examples_that_a_comment_misses 'echo "idempotency_planted|README.md" >>tests/regress/expected/comments.out'
 holds every_page_has_its_place pages_without_a_place 'touch docs/planted.md'

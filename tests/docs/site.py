@@ -96,14 +96,14 @@ pages = pages_of(BUILD / "html")
 result("every_link_leads_somewhere", broken_links(pages))
 result("nothing_is_loaded_from_elsewhere", loaded_from_elsewhere(BUILD / "html", pages))
 result("no_dash_but_the_hyphen", [f"{file.name}: {line}" for file, page in pages.items() for line in page.text.split("\n") if re.search("[\u2010-\u2015]", line)])
-headers = [*pathlib.Path("client/include/idempotency").glob("*.h*"), *pathlib.Path("client/adapters").glob("*.hpp")]
+headers = [*pathlib.Path("client/include/idempotency").glob("*.h*"), *pathlib.Path("client/include/idempotency/adapters").glob("*.hpp")]
 result("every_public_header_has_a_page", missing({header.name for header in headers}, "reference/cpp.html"))
 result("every_public_class_is_there", [name for header in headers if header.suffix == ".hpp" for name in missing(
     names_in(r"(?m)^(?:class|struct|enum class) (?:IDEMPOTENCY_EXPORT )?(\w+)[^;]*$", header) or names_in(r"(?m)^#define (\w+)", header)
     or names_in(r"(?m)^\[\[nodiscard\]\] \S+ (\w+)\(", header),
     f"reference/{header.stem}.html")])
 result("every_setting_is_there", missing(names_in(r'"(idempotency\.[a-z_]+)"', "extension/settings.cpp"), "docs/configuration.html"))
-result("every_sqlstate_is_there", missing(names_in(r'"(IK\d{3})"', "client/core/sqlstate.hpp"), "docs/errors.html"))
+result("every_sqlstate_is_there", missing(names_in(r'"(IK\d{3})"', "client/include/idempotency/core/sqlstate.hpp"), "docs/errors.html"))
 result("a_broken_link_is_seen", broken_link_is_seen())
 with tempfile.TemporaryDirectory() as work:
     subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", work, "puppeteer-core"], check=True)

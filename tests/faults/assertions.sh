@@ -41,7 +41,7 @@ build_server() {
 
 # In a copy of the sources, since the extension is built for this server there.
 mkdir -p "$folder/source"
-tar -c --exclude='*.o' --exclude='*.so' --exclude='*.d' extension client/core sql migrations tests/regress tests/isolation tests/vectors tests/support tests/regress/run.sh |
+tar -c --exclude='*.o' --exclude='*.so' --exclude='*.d' extension client/core client/include sql migrations tests/regress tests/isolation tests/vectors tests/support tests/regress/run.sh |
   tar -x -C "$folder/source"
 export PG_CONFIG=$folder/server/bin/pg_config
 make -s -j "$jobs" -C "$folder/source/extension"

@@ -19,7 +19,7 @@ compile() { # FOLDER SANITIZERS TARGET...
 # The extension is built in a copy of the sources, and the server's program loads the sanitizer's library before everything.
 start_sanitized_server() {
   mkdir -p "$work/reports" "$source"
-  tar -c --exclude='*.o' --exclude='*.so' --exclude='*.d' extension client/core sql migrations tests/regress tests/isolation tests/vectors tests/support |
+  tar -c --exclude='*.o' --exclude='*.so' --exclude='*.d' extension client/core client/include sql migrations tests/regress tests/isolation tests/vectors tests/support |
     tar -x -C "$source"
   make -s -j "$jobs" -C "$source/extension" INSTRUMENT='-O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer'
   conninfo=$("$source/tests/support/cluster.sh" start "$cluster")

@@ -74,7 +74,7 @@ test_that a_linter_that_crashes_has_failed fails shell_scripts --no-such-option
 test_that a_linter_that_fails_in_silence_has_failed fails false
 
 # The list of exceptions only shrinks. If you remove a file from it, change this hash.
-is_the_known_list() { [ "$(grep -v '^#' "$1" | sha256sum | cut -c 1-16)" = e37e47835c5bf4e7 ]; } # FILE
+is_the_known_list() { [ "$(grep -v '^#' "$1" | sha256sum | cut -c 1-16)" = 3565bb0a0b6fe0f0 ]; } # FILE
 mapfile -t older < <(grep -v '^#' tests/static/older_files)
 test_that each_older_file_is_there ls "${older[@]}"
 test_that no_file_was_added_to_them is_the_known_list tests/static/older_files

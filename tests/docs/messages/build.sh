@@ -8,14 +8,13 @@ cd "$(dirname "$0")/../../.."
 
 case $1 in
   cpp)
-    mkdir -p "$folder/idempotency"
-    ln -sfn "$PWD/client/core" "$folder/idempotency/core"
-    # As one unit, the files read the standard headers only once.
-    printf '#include "%s"\n' client/core/{key,key_parameters,uuid}.cpp client/src/libpq/message.cpp \
-      tests/docs/messages/consumer.cpp >"$folder/all.cpp"
+    # As one unit, the files read the standard headers only once. The linker drops what messages do not need.
+    printf '#include "%s"\n' client/core/{hex,key,key_parameters,uuid}.cpp \
+      client/src/{installation,libpq/message}.cpp tests/docs/messages/consumer.cpp >"$folder/all.cpp"
     # shellcheck disable=SC2046
     g++ -std=c++20 -O0 -Wall -Wextra -fsanitize=address,undefined -fno-sanitize-recover=all \
-      -I. -Iclient -Iclient/include -Iclient/src -I"$folder" "$folder/all.cpp" -o "$folder/$1" \
+      -I. -Iclient -Iclient/include -Iclient/src "$folder/all.cpp" -o "$folder/$1" \
+      -ffunction-sections -Wl,--gc-sections \
       $(pkg-config --cflags --libs libpq libcrypto)
     ;;
   go)

@@ -221,11 +221,18 @@ def test_error_names_the_row_that_the_applications_principals_lack(
 
 
 @pytest.mark.library
-def test_older_database_says_how_to_update(first: Consumer, database: Database) -> None:
-    database.execute("ALTER FUNCTION idempotency_begin_message RENAME TO not_yet")
-    reply = first.deliver()
-    database.execute("ALTER FUNCTION not_yet RENAME TO idempotency_begin_message")
-    assert "older than 1.9" in reply and "migrations/migrate up" in reply
+def test_old_database_is_refused_until_it_is_updated(
+    consumer_of: Callable[..., Consumer], variant: str, database: Database
+) -> None:
+    unchecked = consumer_of(variant, 3)  # a library stops checking once the database has passed
+    ((definition,),) = database.execute("SELECT pg_get_functiondef('idempotency_version'::regproc)")
+    database.execute(
+        "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RETURNS text RETURN '1.11'"
+    )
+    reply = unchecked.deliver()
+    database.execute(definition)
+    assert "1.11" in reply and "pg_idempotency setup" in reply
+    assert unchecked.deliver() == "ran"
 
 
 def test_support_finds_a_message(first: Consumer, database: Database) -> None:

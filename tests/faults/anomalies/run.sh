@@ -8,7 +8,7 @@ g++ -std=c++20 -O1 -shared -fPIC -Wall -Wextra -Iextension -isystem "$("$pg_conf
   tests/faults/anomalies/server_faults.cpp -o "$work/faults.so"
 # The extension in a copy of the sources: each function that may fail is called through its wrapper.
 wrapped=$(nm --dynamic --defined-only "$work/faults.so" | sed -n 's/.* __wrap_/-Wl,--wrap=/p' | tr '\n' ' ')
-tar -c --exclude='*.so' extension client/core sql tests/support | tar -x -C "$work"
+tar -c --exclude='*.so' extension client/core client/include sql tests/support | tar -x -C "$work"
 make -s -C "$work/extension" PG_CONFIG="$pg_config" INSTRUMENT="$wrapped"
 cluster=$work/c
 # While autovacuum locks a partition, the cleanup leaves it to its next run. The tests expect each run to be complete.

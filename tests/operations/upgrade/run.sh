@@ -95,6 +95,9 @@ test_update() { # VERSION extension|portable
   test_that "$name: the keys of format $format replay" services_replay "$database" "$stored/responses"
 }
 
+versions=("$@")
+[ $# != 0 ] || mapfile -t versions < <($release versions | grep -vxF "$version")
+
 start_server
 $release offer "$cluster"
 use_packages "$PWD/client"
@@ -102,7 +105,7 @@ sql postgres 'CREATE ROLE auditor'
 for installation in extension portable; do
   new_database "$installation"
   migrations/migrate "$installation" "dbname=$installation" >/dev/null
-  for old in ${*:-$($release versions | grep -vxF "$version")}; do test_update "$old" "$installation"; done
+  for old in "${versions[@]}"; do test_update "$old" "$installation"; done
 done
 [ $# = 0 ] || exit 0
 
