@@ -379,8 +379,6 @@ module.exports = {
   fingerprintsOf,
   hasOnlyParsedBody,
   hasStream,
-  isUnread,
   keepReadable,
-  peek,
   snapshotOf,
 };

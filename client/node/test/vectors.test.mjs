@@ -2,11 +2,22 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { factsOf, problem } from 'pg-idempotency/exchange/responses.js';
-import { formPages } from 'pg-idempotency/http/form.js';
-import { derivedKey, guestOf, passable, principalOf, textOfId } from 'pg-idempotency/key.js';
-import { printable } from 'pg-idempotency/log.js';
-import { changesIn, onlySets, releasesLock, takesLock } from 'pg-idempotency/postgres/sql_text.js';
+import { factsOf, problem } from './node_modules/pg-idempotency/exchange/responses.js';
+import { formPages } from './node_modules/pg-idempotency/http/form.js';
+import {
+  derivedKey,
+  guestOf,
+  passable,
+  principalOf,
+  textOfId,
+} from './node_modules/pg-idempotency/key.js';
+import { printable } from './node_modules/pg-idempotency/log.js';
+import {
+  changesIn,
+  onlySets,
+  releasesLock,
+  takesLock,
+} from './node_modules/pg-idempotency/postgres/sql_text.js';
 
 /** Makes a test for each vector of a list in tests/vectors. */
 function testEach(file, list, check) {

@@ -1,7 +1,6 @@
 'use strict';
 // Undoes a handler's SET LOCAL where the handler would have committed. We turn its COMMIT into the
 // release of a savepoint, which would leave the setting in force.
-const { DeferredConstraints } = require('./deferred.js');
 
 /** @typedef {import('../postgres/driver.js').Statement} Statement */
 /** @typedef {import('../postgres/sql_text.js').Change} Change */
@@ -81,7 +80,4 @@ class LocalState {
   }
 }
 
-// Version 1.3 exported this and DeferredConstraints, and their import path leads here.
-const CHECK_DEFERRED = 'DO $$ BEGIN EXECUTE idempotency_check_statement(true); END $$';
-
-module.exports = { ALWAYS_NOTED, CHECK_DEFERRED, DeferredConstraints, LocalState };
+module.exports = { ALWAYS_NOTED, LocalState };

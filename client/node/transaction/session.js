@@ -246,4 +246,4 @@ class Session {
   }
 }
 
-module.exports = { GUARDED_WRITES_MAX, Session, StatementSavepoint, limitError, reasons };
+module.exports = { Session, limitError, reasons };
