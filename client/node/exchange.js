@@ -41,8 +41,6 @@ const { andThen } = require('./waiting.js');
  * @property {import('./internal/body_limits.js').BodyLimits} bodyLimits
  * @property {import('./exchange/route.js').RuleFinder} rulesFor
  * @property {boolean} hasRuleFunction whether the option routes is a function
- * @property {(request: Request) => void} forgetRules makes rulesFor() ask that function again
- * @property {boolean} hasTenants whether the option tenant is set
  * @property {import('./internal/unprotected_writes_advice.js').Advice} advice the warnings for the
  *   adapter's framework
  * @property {boolean} [hasGuards] whether the framework authenticates inside of a route, before us
@@ -191,11 +189,6 @@ class Exchange {
     return this.#identity !== undefined;
   }
 
-  /** The key and its owner, if isKeyed. */
-  get identity() {
-    return this.#identity;
-  }
-
   /** Whether the handler keeps its own commits, and has a key. */
   get hasOwnCommits() {
     return this.isKeyed && !this.#isAtomic;
@@ -255,15 +248,6 @@ class Exchange {
   logged(error) {
     this.#route.report('failed', { status: 500, error });
     return error;
-  }
-
-  /**
-   * Reports and returns an error. Whatever the application responds to it is not stored.
-   * @param {string} text follows the route's name
-   */
-  fail(text) {
-    this.#context.hasFailed = true;
-    return this.#route.logged(this.#route.error(text));
   }
 
   /**
@@ -412,4 +396,4 @@ class Exchange {
 /** Whether this code runs in a handler that another wrapper protects already. */
 const isProtected = () => isInside() || scope.getStore()?.attempt?.hasResponded === false;
 
-module.exports = { Exchange, carriesKey, isProtected, isWrite, rulesOf };
+module.exports = { Exchange, isProtected, isWrite, rulesOf };

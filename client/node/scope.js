@@ -5,7 +5,6 @@ const { AsyncLocalStorage, AsyncResource } = require('node:async_hooks');
 /**
  * @typedef {object} Scope
  * @property {import('./index.js').Idempotency} [idempotency]
- * @property {() => void} [onConnect] called when the code asks a watched pool for a connection
  * @property {import('./own_commits/attempt.js').Attempt} [attempt] if it has own commits and a key
  */
 

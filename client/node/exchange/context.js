@@ -69,8 +69,6 @@ class Context {
   #hooksOf = new Map();
 
   hasSecret = false;
-  /** Whether the adapter has stopped the handlers with an error that the exchange does not see. */
-  hasFailed = false;
   /** @type {Steps | undefined} */
   steps;
   /** @type {import('../internal/excluded_steps.js').ExcludedSteps | undefined} */
