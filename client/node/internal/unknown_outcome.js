@@ -35,8 +35,7 @@ function isUnknownOutcome({ status = 500, temporary, marked, single_commit: isSi
   if (reply === 'no_reply') return Boolean(marked);
   if (reply.next === 'watch' && reply.status !== undefined)
     return documentOf(reply)?.code === 'outcome_unknown';
-  // A database of version 1.7 stores a 408 like any other 4xx.
-  const hasFailed = status >= 500 || (status === 408 && reply.next !== 'stored');
+  const hasFailed = status >= 500 || status === 408;
   if (!hasFailed || temporary) return false;
   return reply.next === 'send' || Boolean(marked && !isSingle);
 }

@@ -57,19 +57,6 @@ test('a key that no format accepts names no option', async () => {
   assert.deepEqual(await newWarnings(), []);
 });
 
-for (const atomic of [true, false]) {
-  test(`a database that does not know keyFormat has to be updated (atomic: ${atomic})`, async (t) => {
-    // The server refuses this member in the way in which 1.4 refuses key_format.
-    const stringify = JSON.stringify;
-    t.mock.method(JSON, 'stringify', (value) =>
-      stringify(value?.key_format ? { ...value, from_the_future: true } : value),
-    );
-    const { send, errors } = serviceOf(() => {}, { keyFormat: 'text', atomic });
-    assert.equal(await send(), '500');
-    assert.match(errors[0].message, /older than this package.*npx pg-idempotency install/);
-  });
-}
-
 test('an unknown outcome names its remedies once, the cheapest first', async () => {
   const { send } = serviceOf(({ write }) => write().then(() => 500));
   const unknown = '409 outcome_unknown';

@@ -141,8 +141,6 @@ test('a pool of another driver is refused by name', () => {
 
 const databases = {
   'an empty database': [],
-  'a database with version 1.0': ["CREATE EXTENSION pg_idempotency VERSION '1.0'"],
-  'a database with version 1.2': ["CREATE EXTENSION pg_idempotency VERSION '1.2'"],
   'a database without the tables': ['CREATE EXTENSION pg_idempotency'],
 };
 for (const [kind, statements] of Object.entries(databases)) {

@@ -13,7 +13,7 @@ install_tests
 files=() options=()
 for argument in "$@"; do
   case $argument in
-    *.test.m[jt]s | old_database.mjs) files+=("$tests/${argument##*/}") ;;
+    *.test.m[jt]s) files+=("$tests/${argument##*/}") ;;
     *) options+=("$argument") ;;
   esac
 done

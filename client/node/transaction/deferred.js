@@ -1,12 +1,7 @@
 'use strict';
 // Checks deferred constraints where the handler would have committed. We turn the handler's COMMIT
 // into the release of a savepoint, which does not check them, so we send a statement that does.
-const {
-  IS_GONE,
-  NO_FUNCTIONS,
-  findSchema,
-  installationError,
-} = require('../postgres/installation.js');
+const { IS_GONE, findFunction } = require('../postgres/installation.js');
 const { mayCreateConstraint, setsConstraints } = require('../postgres/sql_text.js');
 
 /** @typedef {import('../postgres/driver.js').Statement} Statement */
@@ -14,15 +9,15 @@ const { mayCreateConstraint, setsConstraints } = require('../postgres/sql_text.j
 /**
  * @typedef {object} Texts
  * @property {string} question whether the database may have a deferrable constraint
- * @property {{ written: string, every: string }} [checks] A database before 1.4 has none.
+ * @property {{ written: string, every: string }} [checks]
  */
 
-/** @type {Texts} The SQL-only installation has a constraint of its own, which needs no check. */
-const WITHOUT_FUNCTIONS = {
-  question: `SELECT EXISTS (SELECT FROM pg_catalog.pg_constraint
-    WHERE condeferrable AND conname <> 'idempotency_check_completed')`,
-};
-const CANNOT_CHECK = `the database has deferrable constraints, and ${NO_FUNCTIONS}`;
+/**
+ * A request without a key and an excluded route work without our functions. The real COMMIT then
+ * checks their constraints.
+ * @type {Texts}
+ */
+const WITHOUT_FUNCTIONS = { question: 'SELECT false' };
 // Since we looked for our functions, they have gone, or the privileges on them have changed.
 const IS_OUTDATED = [...IS_GONE, '42501'];
 
@@ -33,8 +28,9 @@ class CheckStatements {
 
   /** @param {Runner} connection which has the role of the service */
   async find(connection) {
-    const schema = await findSchema(connection, 'idempotency_check_statement');
-    if (!schema) return (this.texts = WITHOUT_FUNCTIONS);
+    const found = await findFunction(connection, ['idempotency_check_statement']);
+    if (!found?.isUsable) return WITHOUT_FUNCTIONS;
+    const { schema } = found;
     const text = `SELECT ${schema}.idempotency_check_statement(false),
       ${schema}.idempotency_check_statement(true)`;
     const [[written, every]] = /** @type {string[][]} */ (await connection.run([{ text }]));
@@ -86,14 +82,6 @@ class DeferredConstraints {
       if (IS_OUTDATED.includes(error.code)) this.#statements.forget();
       throw error;
     }
-  }
-
-  /** Before the handler does any work. Throws if it needs checks that the database lacks. */
-  async requireChecks() {
-    if (!this.#mayExist || this.#checks) return;
-    // Somebody may have updated the database meanwhile.
-    this.#checks = (await this.#statements.find(this.#session.connection)).checks;
-    if (!this.#checks) throw installationError(CANNOT_CHECK);
   }
 
   /** @param {string} text of a statement of the handler, before it runs */

@@ -77,7 +77,6 @@ class Guard {
     const session = this.#session;
     try {
       await this.#deferred.ask();
-      await this.#deferred.requireChecks();
     } catch (error) {
       // The handler could be without a connection without this package too.
       if (!session.connection.isTaken || session.connection.isLost) throw error;
