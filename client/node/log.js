@@ -3,7 +3,6 @@
 // print.
 
 const ROUTES_MAX = 200;
-const PAGES_MAX = 200;
 const LENGTH_MAX = 300;
 
 /**
@@ -11,12 +10,6 @@ const LENGTH_MAX = 300;
  * @type {Map<string, Set<string>>}
  */
 const warned = new Map();
-/**
- * For each warning, the pages of catch-all routes that have had it. They have their own limit, so
- * that they cannot silence other routes.
- * @type {Map<string, Set<string>>}
- */
-const warnedPages = new Map();
 /** @type {WeakSet<object>} */
 const loggedErrors = new WeakSet();
 
@@ -28,19 +21,6 @@ function printable(text) {
   return String(text).replace(/[\p{Cc}\u2028\u2029]/gu, encodeURIComponent);
 }
 
-/**
- * A framework may not have told us the route, so the names count as one if only their ids differ.
- * @param {string} route
- */
-function withoutIds(route) {
-  const isId = (/** @type {string} */ part) =>
-    /^(\d+|:\w+)$/.test(part) || (part.length >= 8 && /\d/.test(part));
-  return route
-    .split('/')
-    .map((part) => (isId(part) ? ':id' : part))
-    .join('/');
-}
-
 /** @param {string} text */
 const shown = (text) => printable(text).slice(0, LENGTH_MAX);
 
@@ -48,51 +28,31 @@ const shown = (text) => printable(text).slice(0, LENGTH_MAX);
 const quoted = (text) => JSON.stringify(shown(text));
 
 /**
- * @param {Set<string> | undefined} known
- * @param {string} name
- * @param {number} max
- */
-const hasRoomFor = (known, name, max) => !known || (known.size < max && !known.has(name));
-
-/**
+ * A request has no template until it reaches its route, so /orders/* and /orders/:id count as one.
  * @param {string} route
- * @param {string} page
  */
-const withPage = (route, page) => `${shown(route)} (path ${shown(page)})`;
+const withoutParameterNames = (route) => shown(route).replace(/\/:\w+/g, '/*');
 
 /**
  * Whether this warning would still be logged. Clients can make up paths, so each one has a limit.
  * @param {string} route
  * @param {string} text
- * @param {string} [page]
  */
-function isNews(route, text, page) {
-  if (hasRoomFor(warned.get(text), withoutIds(shown(route)), ROUTES_MAX)) return true;
-  return page !== undefined && hasRoomFor(warnedPages.get(text), withPage(route, page), PAGES_MAX);
+function isNews(route, text) {
+  const routes = warned.get(text);
+  return !routes || (routes.size < ROUTES_MAX && !routes.has(withoutParameterNames(route)));
 }
 
 /**
- * @param {Map<string, Set<string>>} known
- * @param {{ text: string, name: string, max: number }} warning
- */
-function remember(known, { text, name, max }) {
-  const names = known.get(text) ?? new Set();
-  if (names.size < max) known.set(text, names.add(name));
-}
-
-/**
- * Warns once per route, or once per page if the route serves many.
+ * Warns once per route.
  * @param {string} route
  * @param {string} text
- * @param {string} [page] from pageOf()
  * @param {string} [topic] makes texts that differ count as one warning
  */
-function warn(route, text, page, topic = text) {
-  if (!isNews(route, topic, page)) return;
-  const subject = page === undefined ? shown(route) : withPage(route, page);
-  remember(warned, { text: topic, name: withoutIds(shown(route)), max: ROUTES_MAX });
-  if (page !== undefined) remember(warnedPages, { text: topic, name: subject, max: PAGES_MAX });
-  process.emitWarning(`pg-idempotency: ${subject} ${text}`);
+function warn(route, text, topic = text) {
+  if (!isNews(route, topic)) return;
+  warned.set(topic, (warned.get(topic) ?? new Set()).add(withoutParameterNames(route)));
+  process.emitWarning(`pg-idempotency: ${shown(route)} ${text}`);
 }
 
 /**
