@@ -41,8 +41,8 @@ function requestFor({ name, run, extra }, input) {
 }
 
 /**
- * Whether version 1.2 would have derived another key for this call. That version used the arguments
- * after the schema had parsed them, whereas we use them as the agent sent them.
+ * Whether this call has another key in format 2. That format uses the arguments after the schema
+ * has parsed them, whereas we use them as the agent sent them.
  * @param {unknown} sent
  * @param {unknown} parsed
  */
@@ -50,8 +50,7 @@ function hadOtherKey(sent, parsed) {
   try {
     return sortedJson(sent) !== sortedJson(parsed);
   } catch {
-    // The arguments cannot be written as JSON. Version 1.2 of this package failed on such a call,
-    // so there is no older key to look up.
+    // The arguments cannot be written as JSON. Format 2 has no key for such a call.
     return false;
   }
 }

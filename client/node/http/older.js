@@ -1,6 +1,6 @@
 'use strict';
-// Computes fingerprints as versions 1.0 and 1.2 did, so that keys stored by those versions still
-// replay. The old fingerprints differ for forms, uploads, and a question mark without a query.
+// Computes the fingerprints of formats 1 and 2, so that keys stored in those formats still replay.
+// They differ from today's for forms, uploads, and a question mark without a query.
 const { createHash } = require('node:crypto');
 const { coveredBody, hashOf, hashOfStream } = require('../fingerprint.js');
 const { boundaryOf, splitOnce } = require('../fingerprint/parts.js');
@@ -49,9 +49,9 @@ async function parsedUploads(request) {
       typeof file === 'function' ? [null, null] : [file.fieldname, await describeFile(file)],
     );
   }
-  const ofVersion12 = jsonOf([fields, ...files]);
-  // Version 1.0 did not look at the files of multer.
-  return request.raw ? [ofVersion12] : [ofVersion12, jsonOf(request.body) ?? ''];
+  const ofFormat2 = jsonOf([fields, ...files]);
+  // Format 1 does not cover the files of multer.
+  return request.raw ? [ofFormat2] : [ofFormat2, jsonOf(request.body) ?? ''];
 }
 
 /**
@@ -74,7 +74,7 @@ function responseWith(sent, large, contentType) {
 /**
  * @param {Buffer | Spool} sent the body that keyed() has read
  * @param {string} contentType
- * @returns {Promise<string[][] | undefined>} nothing if version 1.2 has refused it
+ * @returns {Promise<string[][] | undefined>} nothing if format 2 has no fingerprint for it
  */
 async function partsOfWebUpload(sent, contentType) {
   const large = await largeUploadOf(sent, contentType);

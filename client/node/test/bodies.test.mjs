@@ -76,7 +76,7 @@ const services = {
   },
 };
 
-/** Stores a key as an older version has, with the fingerprint of these bytes. */
+/** Stores a key in an older format, with the fingerprint of these bytes. */
 async function storeKeyFor(covered) {
   const key = newKey();
   const fingerprint = createHash('sha256').update('POST\n/\n').update(covered).digest();
@@ -124,7 +124,7 @@ for (const [name, request] of started) {
       assert.deepEqual(await outcomesOf(key, others, headers), ['replay', 422]);
     });
 
-    test(`${name}: a key that version 1.3 has stored for ${encoding} replays`, async () => {
+    test(`${name}: a key of format 3 for ${encoding} replays`, async () => {
       const body = compress('A');
       assert.deepEqual(await outcomesOf(await storeKeyFor(body), [body], headers), ['replay']);
     });
@@ -174,7 +174,7 @@ for (const type of ['application/json', 'application/octet-stream']) {
     );
     const empty = newKey();
     assert.deepEqual([await send(empty), await send(empty)], [true, 'replay']);
-    // Version 1.3 took each such body for empty, so its key says nothing about the amount.
+    // Format 3 takes each such body for empty, so its key says nothing about the amount.
     assert.equal(await send(await storeKeyFor(''), '[9]'), 422);
   });
 }
@@ -304,13 +304,13 @@ test('keyed(): each attempt reads a long upload, and the hidden field is its key
 });
 
 for (const size of [2, 65]) {
-  test(`keyed(): keys that older versions have stored for ${size} MB replay`, async () => {
+  test(`keyed(): keys of older formats for ${size} MB replay`, async () => {
     const content = Buffer.alloc(size * MB, 'a');
     const hash = sha256(content);
     const stored = [
       [content, [size], {}],
       [`file 7:file[0] 5:a.txt 64:${hash}\n`, [FILE, size, END], UPLOAD],
-      // By 1.2.
+      // Format 2.
       [JSON.stringify([['file', 'a.txt', 'text/plain', hash]]), [FILE, size, END], UPLOAD],
     ];
     for (const [covered, parts, headers] of stored) {
@@ -328,7 +328,7 @@ for (const kind of ['upload', 'response']) {
   });
 }
 
-test('keyed(): the long fields of an upload have the fingerprint of version 1.2 too', async () => {
+test('keyed(): the long fields of an upload have the fingerprint of format 2 too', async () => {
   const [form, value] = [new FormData(), 'a😀\x01"'.repeat(400_000)];
   form.append('long', value);
   form.append('empty', '');

@@ -19,7 +19,7 @@ import { effects, insert, newKey, principal } from './support.mjs';
 const pool = newPool();
 
 // In Node 24, reading request.signal adds a listener to the socket, which a plain object refuses.
-// Older versions get such a member here, so that these tests find that fault with any Node.
+// An earlier Node gets such a member here, so that these tests find that fault with any Node.
 if (!('signal' in IncomingMessage.prototype)) {
   Object.defineProperty(IncomingMessage.prototype, 'signal', {
     get() {

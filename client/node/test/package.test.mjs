@@ -158,7 +158,7 @@ test('Fastify stores streams and raw responses that end', async () => {
   await app.close();
 });
 
-test('an upload that version 1.0 has stored still replays', async () => {
+test('an upload in format 1 still replays', async () => {
   const send = await serve(async (req, res) => res.status(201).json({}), { before: [multer().single('file')] });
   const key = newKey();
   const form = new FormData();

@@ -157,7 +157,7 @@ test('a key that was made of the arguments after the schema still replays', asyn
   const call = await serveTool({ inputSchema: { count: z.number().default(1) } }, (pool) =>
     order(pool, name),
   );
-  await call({ count: 1 }, name); // version 1.2 made this key of the next call too
+  await call({ count: 1 }, name); // in format 2, the next call has this key too
   await call({}, name);
   assert.equal(await effects(name), 1);
 });
