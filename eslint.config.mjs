@@ -49,7 +49,7 @@ export default typescript.config(
   },
   {
     // The types of Fastify are installed for some users only, so no error can be expected there.
-    files: ['client/node/index.d.ts'],
+    files: ['client/node/src/index.d.ts'],
     rules: { '@typescript-eslint/ban-ts-comment': ['error', { 'ts-ignore': false }] },
   },
   {

@@ -40,12 +40,12 @@ plant() { # FILE LINE
   echo "$2" >>"$tree/$1"
   echo "$1($(wc -l <"$tree/$1")," >>"$work/planted_lines" # as tsc names that line
 }
-plant client/node/planted.js 'unknownInPackage(); Math.abs("1");'
-plant client/node/planted/deeper.js 'new Map([[1, "a"]]).get(1).trim();'
-plant client/node/untyped.js 'module.exports = (untyped) => untyped;'
-plant client/node/unchecked.js '// @ts-nocheck'
-plant client/node/transaction.js 'unknownInOlderFile(); Math.abs("1");'
-plant client/node/index.d.ts 'export function planted(): UnknownType;'
+plant client/node/src/planted.js 'unknownInPackage(); Math.abs("1");'
+plant client/node/src/planted/deeper.js 'new Map([[1, "a"]]).get(1).trim();'
+plant client/node/src/untyped.js 'module.exports = (untyped) => untyped;'
+plant client/node/src/unchecked.js '// @ts-nocheck'
+plant client/node/src/transaction/transaction.js 'unknownInOlderFile(); Math.abs("1");'
+plant client/node/src/index.d.ts 'export function planted(): UnknownType;'
 plant client/node/test/planted.test.mjs 'unknownInTest( );'
 plant tests/conformance/apps/nest/planted.ts 'const unusedInTypeScript: number = 1;'
 plant docs/site/planted.js 'unknownInSite();'
@@ -68,18 +68,18 @@ test_that 'no file can turn the type checker off' was_found '@ts-nocheck'
 # tsc runs only once, because its cache would not help: a change of index.d.ts makes it check all again.
 test_that 'the type checker fails on planted faults' fails check_types
 test_that 'the types are right' found_only_planted
-test_that 'the type checker checks a new file' was_found '^client/node/planted.js.*TS2345'
-test_that 'the type checker is strict in a new folder' was_found '^client/node/planted/.*TS2532'
-test_that 'the type checker checks an older file' was_found '^client/node/transaction.js.*TS2345'
-test_that 'the type checker wants a type for each parameter' was_found '^client/node/untyped.js.*TS7006'
-test_that 'the type checker checks the declarations' was_found '^client/node/index.d.ts.*UnknownType'
+test_that 'the type checker checks a new file' was_found '^client/node/src/planted.js.*TS2345'
+test_that 'the type checker is strict in a new folder' was_found '^client/node/src/planted/.*TS2532'
+test_that 'the type checker checks an older file' was_found '^client/node/src/transaction/transaction.js.*TS2345'
+test_that 'the type checker wants a type for each parameter' was_found '^client/node/src/untyped.js.*TS7006'
+test_that 'the type checker checks the declarations' was_found '^client/node/src/index.d.ts.*UnknownType'
 
 test_that 'the formatter fails on planted faults' fails check_format
-test_that 'the formatter checks a new file' was_found '^client/node/planted.js'
+test_that 'the formatter checks a new file' was_found '^client/node/src/planted.js'
 test_that 'the formatter checks a new test' was_found '^client/node/test/planted.test.mjs'
 
 # From here on, the only file is one without faults.
-echo client/node/log.js >"$work/files"
+echo client/node/src/base/log.js >"$work/files"
 plant eslint.config.mjs 'broken ['
 test_that 'a linter with a broken configuration has failed' ends_with 2 SyntaxError lint
 tools=$work/tools

@@ -14,7 +14,7 @@ import express from 'express';
 import Fastify from 'fastify';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { fingerprintsOf } from './node_modules/pg-idempotency/http/body.js';
+import { fingerprintsOf } from './node_modules/pg-idempotency/src/http/body.js';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
 import { raise } from './rows.mjs';
 import { newKey, principal, sqlRow } from './support.mjs';

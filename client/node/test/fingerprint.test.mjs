@@ -12,11 +12,11 @@ import express from 'express';
 import fc from 'fast-check';
 import Fastify from 'fastify';
 import multer from 'multer';
-import { fingerprintsOf } from './node_modules/pg-idempotency/http/body.js';
+import { fingerprintsOf } from './node_modules/pg-idempotency/src/http/body.js';
 import { coveredBody, coveredForm, fingerprintOf } from 'pg-idempotency/fingerprint';
-import { jsonOf } from './node_modules/pg-idempotency/http/parsed.js';
-import { uploadBoundaryOf } from './node_modules/pg-idempotency/fingerprint/parts.js';
-import { coveredStream, readUploadStream } from './node_modules/pg-idempotency/http/upload.js';
+import { jsonOf } from './node_modules/pg-idempotency/src/http/parsed.js';
+import { uploadBoundaryOf } from './node_modules/pg-idempotency/src/fingerprint/parts.js';
+import { coveredStream, readUploadStream } from './node_modules/pg-idempotency/src/http/upload.js';
 
 const vectorsIn = async (name) => JSON.parse(await readFile(`tests/vectors/${name}.json`, 'utf8'));
 const documents = await vectorsIn('fingerprint');

@@ -68,7 +68,7 @@ for (const { source, folder, home } of installations) {
       const [path, options] = ['pg-idempotency', { moduleResolution }];
       const [cache, reference] = [undefined, undefined];
       const found = ts.resolveModuleName(path, program, options, ts.sys, cache, reference, kind);
-      assert.equal(found.resolvedModule?.resolvedFileName, join(installed, 'index.d.ts'), name);
+      assert.equal(found.resolvedModule?.resolvedFileName, join(installed, 'src/index.d.ts'), name);
     }
   });
 

@@ -2,22 +2,22 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { factsOf, problem } from './node_modules/pg-idempotency/exchange/responses.js';
-import { formPages } from './node_modules/pg-idempotency/http/form.js';
+import { factsOf, problem } from './node_modules/pg-idempotency/src/exchange/responses.js';
+import { formPages } from './node_modules/pg-idempotency/src/http/form.js';
 import {
   derivedKey,
   guestOf,
   passable,
   principalOf,
   textOfId,
-} from './node_modules/pg-idempotency/key.js';
-import { printable } from './node_modules/pg-idempotency/log.js';
+} from './node_modules/pg-idempotency/src/base/key.js';
+import { printable } from './node_modules/pg-idempotency/src/base/log.js';
 import {
   changesIn,
   onlySets,
   releasesLock,
   takesLock,
-} from './node_modules/pg-idempotency/postgres/sql_text.js';
+} from './node_modules/pg-idempotency/src/postgres/sql_text.js';
 
 /** Makes a test for each vector of a list in tests/vectors. */
 function testEach(file, list, check) {
@@ -100,7 +100,7 @@ testEach('log_text.json', 'texts', ({ text, kept, escaped }) => {
 
 // The module does not export its pattern.
 testEach('temporary_errors.json', 'errors', ({ sqlstate, temporary }) => {
-  const source = readFileSync('client/node/exchange/own_commits.js', 'utf8');
+  const source = readFileSync('client/node/src/exchange/own_commits.js', 'utf8');
   const [, pattern] = /^const TEMPORARY = \/(.*)\/;$/m.exec(source);
   assert.equal(new RegExp(pattern).test(sqlstate), temporary);
 });

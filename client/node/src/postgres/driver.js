@@ -1,0 +1,727 @@
+'use strict';
+// Everything that the package knows about the insides of node-postgres: the messages that a
+// Submittable sends and gets, and the connection below a client. No other file uses those names.
+const { Deadline, TIMER_MAX, timeoutOf } = require('./deadline.js');
+
+/** @typedef {(string | null)[]} Row the values as text */
+/**
+ * A statement of ours.
+ * @typedef {object} Statement
+ * @property {string} text
+ * @property {(string | Buffer | null)[]} [values]
+ * @property {string} [name] lets the server keep it for the life of the connection
+ * @property {number} [mayWait] the milliseconds for which it can wait for a key
+ * @property {boolean} [isForHandler] whether it does the handler's work, such as deferred triggers
+ * @property {(row: Row) => void} [onRow] gets its row, even if a later statement fails
+ * @property {(error: any) => void} [onError] called if this is the statement that fails
+ */
+/**
+ * @typedef {object} Observer
+ * @property {(error: any) => void} onLoss the connection has ended
+ * @property {(error: any) => void} onError the server has refused a statement
+ * @property {(tag: string) => void} onCommand a statement has succeeded
+ * @property {(status: string) => void} onReady the state of the transaction: I, T or E
+ */
+/** @typedef {any[]} Query the arguments of client.query(), without a callback */
+/** @typedef {{ before: string[], after: string[] }} Commands of ours around a query */
+/** @typedef {'idle' | 'open' | 'failed'} Status of the transaction on a connection */
+/**
+ * @typedef {object} Shape
+ * @property {string | undefined} text
+ * @property {boolean} isPlain whether it gets all of its rows in one round trip
+ */
+/**
+ * @typedef {object} Outcome
+ * @property {string} [tag] of the query, if it has succeeded
+ * @property {string[]} tags of our commands after it that have succeeded
+ * @property {any} [result] as the driver makes it
+ * @property {any} [error]
+ */
+
+/** @type {Record<string, Status>} */
+const STATUSES = { I: 'idle', T: 'open', E: 'failed' };
+
+// The driver's query_timeout leaves the connection open, so our statements have a Deadline instead.
+const NO_TIMEOUT = TIMER_MAX;
+// A query on which the application has given up still runs, and ours have to wait behind it. It
+// gets this many milliseconds more, because we cannot tell a slow query from a silent server.
+const GRACE = 5000;
+// We do not cancel such a query, because the cancel request could arrive late and reach a COMMIT.
+const BEHIND_QUERY =
+  '. A query on which the application has given up may still be running. ' +
+  'Set statement_timeout, so that PostgreSQL ends such queries.';
+// Several statements, or a COPY.
+const NEEDS_SIMPLE_PROTOCOL = /;\s*\S|\bfrom\s+stdin\b/i;
+
+/** The driver has run a copy of a query of ours, without the commands around it. */
+class QueryReplaced extends Error {
+  constructor() {
+    super(
+      'pg-idempotency: something that wraps client.query(), such as a monitoring library, has ' +
+        'replaced a query object by a copy, so this package cannot protect that query. ' +
+        'Make it pass on objects that have a method submit(), or turn it off for pg.',
+    );
+  }
+}
+
+/**
+ * @param {any} connection
+ * @param {string[]} commands
+ */
+function sendCommands(connection, commands) {
+  for (const text of commands) {
+    connection.parse({ text });
+    connection.bind();
+    connection.execute();
+  }
+}
+
+/** @param {any} client */
+function connectionOf({ connection }) {
+  if (connection) return connection;
+  throw new TypeError(
+    'pg-idempotency: pg.native does not work here. Use new pg.Pool() of the same package.',
+  );
+}
+
+/** @type {WeakSet<object>} The clients whose end needs no further line in the log. */
+const explained = new WeakSet();
+
+/**
+ * @param {object} client
+ * @param {Error} error
+ */
+function logLoss(client, error) {
+  if (explained.has(client)) return;
+  explained.add(client);
+  console.error(`pg-idempotency: lost a database connection: ${error.message}`);
+}
+
+/** @type {WeakSet<object>} */
+const ownListeners = new WeakSet();
+
+/**
+ * Keeps the loss of a client from ending the process. The listener stays for the client's life,
+ * because programs rely on it to survive a restart of PostgreSQL. The application may have held a
+ * lock on that client, so we log a loss for which nobody else listens.
+ * @param {any} client
+ * @param {(error: Error) => void} [onLoss]
+ */
+function surviveLoss(client, onLoss) {
+  const isOwn = (/** @type {object} */ one) => ownListeners.has(one);
+  const listener = (/** @type {Error} */ error) => {
+    if (client.listeners('error').every(isOwn)) logLoss(client, error);
+    onLoss?.(error);
+  };
+  ownListeners.add(listener);
+  client.on('error', listener);
+}
+
+/**
+ * A deadline after which the queries of a client fail as they do on any lost connection.
+ * @param {any} client
+ */
+function deadlineFor(client) {
+  return new Deadline(timeoutOf(client.connectionParameters), (error) => {
+    logLoss(client, error);
+    client.on('error', () => {}); // without a listener, this event would end the process
+    client.connection.stream.destroy(error);
+  });
+}
+
+/** Statements of ours that share a round trip. client.query() takes it, as it takes a cursor. */
+class Batch {
+  #statements;
+  #prepared;
+  #deadline;
+  /** The index of the statement from which on the deadline has its extra time. */
+  #extendsAt = 0;
+  #extra = 0;
+  /** @type {Row[]} */
+  #rows = [];
+  /** @type {Row} */
+  #row = [];
+
+  /** @type {number | undefined} */
+  query_timeout;
+  /** @type {any} The client sets it. */
+  callback;
+
+  /**
+   * @param {Statement[]} statements
+   * @param {Map<string, string> | undefined} prepared the texts that the server has, by their names
+   * @param {{ deadline: Deadline, hasQueryTimeout: boolean }} limits
+   */
+  constructor(statements, prepared, { deadline, hasQueryTimeout }) {
+    this.#statements = statements;
+    this.#prepared = prepared;
+    this.#deadline = deadline;
+    for (const { mayWait = 0, isForHandler } of statements) {
+      this.#extra += mayWait;
+      if (isForHandler) this.#extra += hasQueryTimeout ? GRACE : Infinity;
+    }
+    // Each dead connection of the pool would cost all of the extra time. So we ask for the reply to
+    // BEGIN ahead of the others, which takes one more packet, but no round trip.
+    if (hasQueryTimeout) {
+      this.query_timeout = NO_TIMEOUT;
+      const waiting = statements.findIndex(({ mayWait }) => mayWait);
+      if (waiting > 0) this.#extendsAt = waiting;
+    } else if (statements.at(-1)?.text === 'COMMIT') {
+      // A commit can wait for a standby, and its backend would stay if we closed the connection.
+      this.#extra = Infinity;
+      if (statements[0].text.startsWith('BEGIN')) this.#extendsAt = 1;
+    }
+  }
+
+  /** @param {any} connection */
+  submit(connection) {
+    this.#deadline.start(this.#extendsAt === 0 ? this.#extra : 0);
+    connection.stream.cork?.();
+    for (const [index, { text, values, name }] of this.#statements.entries()) {
+      const statement = this.#prepared && name;
+      if (!statement) {
+        connection.parse({ text });
+      } else if (this.#prepared?.get(statement) !== text) {
+        connection.close({ type: 'S', name }); // after an error, the server may have it already
+        connection.parse({ text, name });
+        this.#prepared?.delete(statement);
+      }
+      connection.bind({ statement, values });
+      connection.execute();
+      if (index + 1 === this.#extendsAt) connection.flush();
+    }
+    connection.sync();
+    connection.stream.uncork?.();
+  }
+
+  /** @param {{ fields: Row }} message */
+  handleDataRow({ fields }) {
+    this.#row = fields;
+    this.#running.onRow?.(fields);
+  }
+
+  handleCommandComplete() {
+    const { name, text } = this.#running;
+    if (name) this.#prepared?.set(name, text);
+    this.#rows.push(this.#row);
+    this.#row = [];
+    if (this.#rows.length === this.#extendsAt) this.#deadline.start(this.#extra);
+  }
+
+  /** @param {any} error */
+  handleError(error) {
+    const name = this.#running?.name;
+    // The handler has deallocated it, or another version of the function returns other columns.
+    if (name && this.#prepared?.has(name) && ['26000', '0A000'].includes(error.code)) {
+      this.#prepared.clear();
+      error.isStale = true;
+    }
+    this.#running?.onError?.(error);
+    this.callback(error);
+  }
+
+  handleReadyForQuery() {
+    this.callback(undefined, this.#rows);
+  }
+
+  get #running() {
+    return this.#statements[this.#rows.length];
+  }
+}
+
+/**
+ * Makes the class for a query of the handler that shares its round trip with commands of ours.
+ * @param {any} Query the class of the application's copy of the driver
+ */
+function sharingQueryClass(Query) {
+  return class extends Query {
+    #commands;
+    /** The number of commands before the query whose reply has not come yet. */
+    #ahead;
+    /** @type {any} The connection as the driver's own methods get it. */
+    #connection;
+
+    /** @type {string | undefined} That of the query, once it has succeeded. */
+    tag;
+    /** @type {string[]} Those of the commands after it. */
+    tags = [];
+    isSubmitted = false;
+
+    /**
+     * @param {Query} query
+     * @param {string} text that of the query, also if it only names a prepared statement
+     * @param {Commands} commands
+     */
+    constructor(query, text, commands) {
+      super(...query);
+      this.#commands = commands;
+      this.#ahead = commands.before.length;
+      this.text = text;
+      // To add its SQL comment, OpenTelemetry replaces a query whose name is undefined by a copy.
+      this.name ??= null;
+      this.query_timeout = query[0].query_timeout;
+    }
+
+    get result() {
+      return this._result;
+    }
+
+    /** @param {any} connection */
+    submit(connection) {
+      this.isSubmitted = true;
+      // The simple protocol, which this query would have used, has no binary results.
+      if (!super.requiresPreparation()) this.binary = false;
+      this.requiresPreparation = () => true;
+      // Versions of the driver send Sync at different times. Here it has to follow our commands.
+      this.#connection = Object.assign(Object.create(connection), {
+        sync() {},
+        flush() {},
+        execute: (/** @type {unknown} */ portal) => {
+          connection.execute(portal);
+          sendCommands(connection, this.#commands.after);
+        },
+      });
+      connection.stream.cork?.();
+      sendCommands(connection, this.#commands.before);
+      const error = super.submit(this.#connection);
+      if (!error) connection.sync();
+      connection.stream.uncork?.();
+      return error;
+    }
+
+    /** @param {unknown} message */
+    handleDataRow(message) {
+      if (this.tag === undefined) super.handleDataRow(message);
+    }
+
+    /** @param {{ text: string }} message */
+    handleCommandComplete(message) {
+      if (this.#ahead > 0) {
+        this.#ahead--;
+      } else if (this.tag === undefined) {
+        this.tag = message.text;
+        super.handleCommandComplete(message, this.#connection);
+      } else {
+        this.tags.push(message.text);
+      }
+    }
+
+    /** A text that has only comments gets this reply in place of a tag. */
+    handleEmptyQuery() {
+      this.tag = '';
+    }
+
+    /**
+     * @param {unknown} error
+     * @param {unknown} connection
+     */
+    handleError(error, connection) {
+      super.handleError(error, this.#connection ?? connection);
+    }
+  };
+}
+
+/** @type {WeakMap<object, ReturnType<typeof sharingQueryClass>>} */
+const sharingClasses = new WeakMap();
+
+/**
+ * Runs a query between commands of ours, in one round trip.
+ * @param {{ client: any, send: (...args: any[]) => unknown }} via a client, and a query() of it
+ * @param {ConstructorParameters<ReturnType<typeof sharingQueryClass>>} args
+ * @returns {Promise<Outcome>}
+ */
+function runSharing({ client, send }, ...args) {
+  const { Query } = client.constructor;
+  const Sharing = sharingClasses.get(Query) ?? sharingQueryClass(Query);
+  sharingClasses.set(Query, Sharing);
+  const sharing = new Sharing(...args);
+  return new Promise((resolve) => {
+    send.call(client, sharing, (/** @type {unknown} */ error) => {
+      const { tag, tags, result, isSubmitted, callback } = sharing;
+      // The client gives its callback to a query before it refuses that or gives up on it.
+      const isOurs = isSubmitted || (error && callback);
+      resolve({ tag, tags, result, error: isOurs ? error : new QueryReplaced() });
+    });
+  });
+}
+
+/** @type {WeakMap<object, Driver>} */
+const drivers = new WeakMap();
+
+/** A client of the pool. This object lives as long as that client, which serves many requests. */
+class Driver {
+  /** @type {Observer | undefined} */
+  #observer;
+  /** @type {Map<string, string> | undefined} */
+  #prepared;
+  #hadPipeline = false;
+  #isAttached = false;
+
+  /** @param {any} client */
+  static of(client) {
+    const driver = drivers.get(client) ?? new Driver(client);
+    drivers.set(client, driver);
+    return driver;
+  }
+
+  /** @param {any} client */
+  constructor(client) {
+    const connection = connectionOf(client);
+    this.client = client;
+    surviveLoss(client, (error) => {
+      if (this.#isAttached) logLoss(client, error);
+      this.#observer?.onLoss(error);
+    });
+    connection.on('errorMessage', (/** @type {unknown} */ error) => this.#observer?.onError(error));
+    connection.on('commandComplete', (/** @type {{ text: string }} */ { text }) =>
+      this.#observer?.onCommand(text),
+    );
+    connection.prependListener('readyForQuery', (/** @type {{ status: string }} */ { status }) =>
+      this.#observer?.onReady(status),
+    );
+  }
+
+  /** @param {Observer} [observer] */
+  attach(observer) {
+    this.#observer = observer;
+    this.#isAttached = true;
+    this.#hadPipeline = this.client.pipeline;
+    this.client.pipeline = false; // it would refuse a Batch
+  }
+
+  detach() {
+    this.#observer = undefined;
+    this.#isAttached = false;
+    this.client.pipeline = this.#hadPipeline;
+  }
+
+  /**
+   * Lets the server keep the statements that have a name. Behind a pooler, each transaction can
+   * reach another process of the server, so it keeps none.
+   * @param {number} pid of the process that has run a statement
+   */
+  allowPrepared(pid) {
+    if (pid === this.client.processID) this.#prepared ??= new Map();
+  }
+
+  get hasQueryTimeout() {
+    return Boolean(this.client.connectionParameters.query_timeout);
+  }
+
+  /**
+   * Runs statements in one round trip. If they miss their deadline, the connection is destroyed.
+   * @param {Statement[]} statements
+   * @returns {Promise<Row[]>} a row for each, which can be empty
+   */
+  run(statements) {
+    const deadline = deadlineFor(this.client);
+    const { hasQueryTimeout } = this;
+    const batch = new Batch(statements, this.#prepared, { deadline, hasQueryTimeout });
+    deadline.start(GRACE, BEHIND_QUERY); // the batch starts it again when its turn has come
+    return new Promise((resolve, reject) => {
+      this.client.query(batch, (/** @type {unknown} */ error, /** @type {Row[]} */ rows) =>
+        error ? reject(error) : resolve(rows),
+      );
+    }).finally(() => deadline.stop());
+  }
+
+  /**
+   * Limits our wait for a query on which the application has given up.
+   * @param {Promise<unknown>} reply
+   */
+  limitAbandoned(reply) {
+    const deadline = deadlineFor(this.client);
+    deadline.until(reply, GRACE, BEHIND_QUERY).catch(() => {});
+  }
+
+  /**
+   * Whether commands can go before a query in its round trip.
+   * @param {Query} query
+   */
+  canFollow(query) {
+    const { name, text } = query[0] ?? {};
+    return canLead(query) && needsNoParse(this.client, name, text);
+  }
+
+  /**
+   * Runs a query between commands, in one round trip. Ask canFollow() and canLead() first.
+   * @param {Query} query
+   * @param {Commands} commands
+   */
+  runBetween(query, commands) {
+    const { client } = this;
+    return runSharing({ client, send: client.query }, query, textOf(query), commands);
+  }
+
+  /** A number that changes whenever the connection sends or gets something. */
+  get traffic() {
+    const { bytesRead, bytesWritten } = this.client.connection.stream;
+    return bytesRead + bytesWritten;
+  }
+
+  destroy() {
+    explained.add(this.client);
+    this.client.connection.stream.destroy();
+  }
+}
+
+/** A client that the handler has borrowed, and on which we add commands to its queries. */
+class Wire {
+  #client;
+  #send;
+  /** @type {Status | undefined} */
+  #status;
+  #endedTransactions = 0;
+
+  /**
+   * @param {any} client
+   * @param {(...args: any[]) => any} send its own query()
+   */
+  constructor(client, send) {
+    this.#client = client;
+    this.#send = send;
+    connectionOf(client).prependListener(
+      'readyForQuery',
+      (/** @type {{ status: string }} */ { status }) => {
+        this.#status = STATUSES[status];
+        if (this.#status === 'idle') this.#endedTransactions++;
+      },
+    );
+  }
+
+  /** It is unknown while a query runs, and for a moment after an error. */
+  get status() {
+    return this.#client.readyForQuery ? this.#status : undefined;
+  }
+
+  get isLost() {
+    return !this.#client._queryable;
+  }
+
+  /** Returns a function that says whether the transaction of the next query is still open. */
+  followTransaction() {
+    const ended = this.#endedTransactions;
+    return () => this.#endedTransactions === ended && this.#status !== 'idle';
+  }
+
+  /** Waits for the queries that the client has, with an empty one. */
+  async askStatus() {
+    // A deadline would also limit the application's query that is still running.
+    await (this.#client.readyForQuery ? this.#sendOwn('') : this.#send({ text: '' }));
+    return /** @type {Status} */ (this.#status);
+  }
+
+  /** Ends the transaction that a running query leaves open if it fails. It does not wait. */
+  rollBackAfterwards() {
+    this.#send({ text: 'ROLLBACK', query_timeout: NO_TIMEOUT }).catch(() => {});
+  }
+
+  /**
+   * @param {Query} query
+   * @returns {Shape}
+   */
+  shapeOf([first]) {
+    const prepared = first.name && this.#client.connection.parsedStatements[first.name];
+    const text = first.text ?? first.cursor?.text ?? prepared ?? first;
+    return {
+      text: typeof text === 'string' ? text : undefined,
+      isPlain: !isCursor(first) && !first.rows,
+    };
+  }
+
+  /**
+   * Runs commands of ours in one round trip, with a deadline. They must not commit a write.
+   * @param {string[]} commands
+   */
+  run(commands) {
+    return this.#outcomeOf(() => this.#sendOwn(commands.join('; ')));
+  }
+
+  /**
+   * Runs a write of ours outside of a transaction. It commits, so it has no default deadline.
+   * @param {string} text
+   * @param {number} [mayWait] the milliseconds for which it can wait for a key
+   */
+  writeAlone(text, mayWait) {
+    const extra = this.#client.connectionParameters.query_timeout ? mayWait : Infinity;
+    return this.#outcomeOf(() => this.#sendOwn(text, extra));
+  }
+
+  /**
+   * Runs commands in place of the handler's COMMIT, so only the application's timeout applies.
+   * @param {string[]} commands
+   */
+  commit(commands) {
+    return this.#outcomeOf(() => this.#send(commands.join('; ')));
+  }
+
+  /**
+   * @param {string} text
+   * @param {number} [mayWait]
+   */
+  #sendOwn(text, mayWait) {
+    const reply = this.#send({ text, query_timeout: NO_TIMEOUT });
+    return deadlineFor(this.#client).until(reply, mayWait);
+  }
+
+  /**
+   * @param {() => Promise<unknown>} send
+   * @returns {Promise<Outcome>} with the result of the last command
+   */
+  async #outcomeOf(send) {
+    const { connection } = this.#client;
+    /** @type {string[]} */
+    const tags = [];
+    const record = (/** @type {{ text: string }} */ { text }) => tags.push(text);
+    connection.on('commandComplete', record);
+    try {
+      return { tags, result: [await send()].flat().at(-1) };
+    } catch (error) {
+      return { tags, error };
+    } finally {
+      connection.off('commandComplete', record);
+    }
+  }
+
+  /**
+   * Runs a plain query and then commands, in one round trip. They share an implicit transaction, so
+   * a command that fails undoes the query.
+   * @param {Query} query
+   * @param {string[]} after
+   */
+  runBefore(query, after) {
+    const via = { client: this.#client, send: this.#send };
+    return runSharing(via, query, this.shapeOf(query).text ?? '', { before: [], after });
+  }
+
+  /**
+   * Runs BEGIN, a plain query and then commands, in one round trip if the query allows that. The
+   * result is that of the query.
+   * @param {Query} query
+   * @param {string[]} after
+   * @returns {Promise<Outcome>}
+   */
+  async beginAndRun(query, after) {
+    const client = this.#client;
+    const text = this.shapeOf(query).text ?? '';
+    const isShared = hasValidValues(query) && needsNoParse(client, query[0].name, text);
+    if (!isShared) await this.#sendOwn('BEGIN');
+    const before = isShared ? ['BEGIN'] : [];
+    return runSharing({ client, send: this.#send }, query, text, { before, after });
+  }
+}
+
+/**
+ * Takes the callback out of the arguments of client.query(), in which it has three places.
+ * @param {any[]} args
+ * @returns {{ query: Query, callback?: (...args: unknown[]) => void }}
+ */
+function withoutCallback([first, second, third]) {
+  const isSecond = typeof second === 'function';
+  const values = isSecond ? undefined : second;
+  const callback = third ?? (isSecond ? second : first?.callback);
+  if (typeof callback !== 'function') return { query: [first, values, third] };
+  if (!first?.callback) return { query: [first, values], callback };
+  // The text and the values can be getters of a class.
+  const config = { ...first, text: first.text, values: first.values, callback: undefined };
+  return { query: [config, values], callback };
+}
+
+/**
+ * A client as this pool would make it.
+ * @param {any} pool
+ */
+const newClientOf = (pool) => new pool.Client(pool.options);
+
+/**
+ * The client refuses a query with other values before it sends anything.
+ * @param {Query} query
+ */
+const hasValidValues = ([first, values = first?.values]) => !values || Array.isArray(values);
+
+/**
+ * A query with a name can follow commands only once the server has it, because the client would
+ * take their replies for its own.
+ * @param {any} client
+ * @param {string | undefined} name
+ * @param {string} text
+ */
+const needsNoParse = (client, name, text) =>
+  !name || client.connection.parsedStatements[name] === text;
+
+/**
+ * Whether commands can go after a query in its round trip.
+ * @param {Query} query
+ */
+function canLead(query) {
+  const [first] = query;
+  const text = first?.text ?? first;
+  const isPlain = typeof text === 'string' && !first.rows && !isCursor(first);
+  return isPlain && hasValidValues(query) && !NEEDS_SIMPLE_PROTOCOL.test(text);
+}
+
+/**
+ * The text of a query, also of a cursor or a stream.
+ * @param {Query} query
+ */
+function textOf([first]) {
+  const text = first?.text ?? first?.cursor?.text ?? first;
+  return typeof text === 'string' ? text : '';
+}
+
+/**
+ * Whether it is an object that talks to the server itself, and that client.query() returns at once.
+ * @param {any} first the first argument of client.query()
+ */
+const isCursor = (first) => typeof first?.submit === 'function';
+
+/**
+ * Gives an error to a cursor that the client has never got.
+ * @param {Query} query
+ * @param {unknown} error
+ */
+function failCursor([cursor, ...rest], error) {
+  cursor.callback ??= rest.find((argument) => typeof argument === 'function');
+  cursor.handleError(error);
+}
+
+/**
+ * Reports what the client tells a cursor.
+ * @param {any} cursor
+ * @param {{ onSuspended: (isSuspended: boolean) => void, onEnd: (error?: unknown) => void }}
+ *   listener
+ */
+function watchCursor(cursor, { onSuspended, onEnd }) {
+  /** @type {Record<string, (message: unknown) => void>} */
+  const listeners = {
+    handleDataRow: () => onSuspended(false),
+    handlePortalSuspended: () => onSuspended(true),
+    handleReadyForQuery: () => onEnd(),
+    handleError: onEnd,
+  };
+  for (const [name, listener] of Object.entries(listeners)) {
+    const method = cursor[name];
+    cursor[name] = (/** @type {unknown[]} */ ...args) => {
+      listener(args[0]);
+      return method?.apply(cursor, args);
+    };
+  }
+}
+
+/** @param {any} error of a query */
+const isDriverTimeout = (error) => error.message === 'Query read timeout';
+
+module.exports = {
+  Driver,
+  QueryReplaced,
+  Wire,
+  canLead,
+  failCursor,
+  isCursor,
+  isDriverTimeout,
+  newClientOf,
+  surviveLoss,
+  textOf,
+  watchCursor,
+  withoutCallback,
+};
