@@ -8,12 +8,13 @@
 
 modules=$(tests/support/node_modules.sh "$build")
 tools=$modules/.bin
+declare -A configuration=([eslint]=tests/static/eslint.config.mjs [prettier]=tests/static/prettier.json)
 
 # Runs a tool on the JavaScript and TypeScript that files_like or new_files_like chooses.
 on_sources() { # CHOOSER TOOL ARGUMENT...
   local files
   mapfile -t files < <("$1" '\.[cm]?[jt]s$')
-  env --chdir="$tree" "$tools/$2" "${@:3}" "${files[@]}"
+  env --chdir="$tree" "$tools/$2" --config "${configuration[$2]}" "${@:3}" "${files[@]}"
 }
 
 if [ "${1:-}" = format ]; then
@@ -80,7 +81,7 @@ test_that 'the formatter checks a new test' was_found '^client/node/test/planted
 
 # From here on, the only file is one without faults.
 echo client/node/src/base/log.js >"$work/files"
-plant eslint.config.mjs 'broken ['
+plant tests/static/eslint.config.mjs 'broken ['
 test_that 'a linter with a broken configuration has failed' ends_with 2 SyntaxError lint
 tools=$work/tools
 test_that 'a missing linter has failed' fails lint

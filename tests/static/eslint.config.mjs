@@ -1,19 +1,15 @@
-// The rules for JavaScript and TypeScript. tests/static/javascript.sh runs them. For your editor,
-// run npm ci --prefix tests, and let it find ESLint in tests/node_modules.
+// The rules for JavaScript and TypeScript. javascript.sh runs them from the root, where their paths
+// begin. For your editor, run npm ci --prefix tests, and point ESLint at this file.
 import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
-
-// The package.json beside this file is for users, so the tools have one of their own.
-const require = createRequire(new URL('tests/package.json', import.meta.url));
-const js = require('@eslint/js');
-const globals = require('globals');
-const typescript = require('typescript-eslint');
+import js from '@eslint/js';
+import globals from 'globals';
+import typescript from 'typescript-eslint';
 
 const unused = ['error', { args: 'none' }]; // Express counts the arguments of a function
-const olderFiles = readFileSync(new URL('tests/static/older_files', import.meta.url), 'utf8');
+const olderFiles = readFileSync(new URL('older_files', import.meta.url), 'utf8');
 
 export default typescript.config(
-  { ignores: ['build/', 'tests/released/[0-9]*/'] },
+  { ignores: ['build/'] },
   js.configs.recommended,
   {
     languageOptions: { globals: globals.node },
