@@ -48,14 +48,7 @@ func (a *attempt) open(client context.Context) (reply, error) {
 		opened, err = a.openOrGiveUp()
 	}
 
-	if err == nil && opened.next == "run" && !a.claim.isMarked {
-		err = a.store.withRetries(timeToOpen, func(timeout time.Duration) error {
-			return a.store.mark(timeout, a.claim)
-		})
-		if err != nil {
-			a.free()
-		}
-	} else if a.mayHoldKey {
+	if a.mayHoldKey {
 		a.background.add(job{try: a.tryToFree, giveUp: a.giveUp})
 	}
 	return opened, err
@@ -129,7 +122,8 @@ func (a *attempt) closeInTime(once *AtMostOnce, end ending) reply {
 func (a *attempt) close(end ending) reply {
 	a.hasRun = true
 	end.Marked = true
-	if end.Status >= 500 && !end.Temporary {
+	hasFailed := end.Status >= 500 || end.Status == http.StatusRequestTimeout
+	if hasFailed && !end.Temporary {
 		a.reportUnknownOutcome(end.Status)
 	}
 	return a.closeOrLeave(end)
@@ -176,10 +170,6 @@ func (a *attempt) tryToClose(timeout time.Duration, end ending) (reply, error) {
 	case closed.problemCode() == outcomeUnknown: // a crash of PostgreSQL has lost the mark
 		a.reportUnknownOutcome(a.sentStatus(end, closed))
 	default:
-		// Unlike a 5xx, a 408 is reported only now, because a database of 1.7 stores it.
-		if end.Status == http.StatusRequestTimeout && !end.Temporary {
-			a.reportUnknownOutcome(end.Status)
-		}
 		if closed.hasLostKey {
 			a.reportLostKey(a.sentStatus(end, closed))
 		}

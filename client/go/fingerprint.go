@@ -53,9 +53,9 @@ func fingerprintsOf(r *http.Request, body *requestBody, limit int64) (fingerprin
 	return found, nil
 }
 
-// mayHaveCountedAsBytes is for the keys of version 1.7, which asked PostgreSQL for the fingerprint.
-// The SQL-only installation hashes the bytes of JSON that is too deep for its stack, or that has a
-// character which the database's encoding lacks.
+// mayHaveCountedAsBytes is for the keys of formats 4 and 5 whose fingerprint PostgreSQL has
+// computed. The SQL-only installation hashes the bytes of JSON that is too deep for its stack, or
+// that has a character which the database's encoding lacks.
 func mayHaveCountedAsBytes(canonical []byte, depth int) bool {
 	const tooDeepForSQL = 500
 	isBeyondASCII := func(character rune) bool { return character > unicode.MaxASCII }

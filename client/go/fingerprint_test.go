@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"net/http/httptest"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -34,6 +36,32 @@ func TestEachVectorHasItsFingerprint(t *testing.T) {
 	}
 	if len(vectors) == 0 {
 		t.Error("no vector was tested")
+	}
+}
+
+// Each case has the start of its fingerprint, and in brackets that of its older fingerprint. Stored
+// keys have them, so a change would turn their retries into errors.
+func TestRecordedRequestsKeepTheirFingerprints(t *testing.T) {
+	const form, upload = "application/x-www-form-urlencoded", "multipart/form-data; boundary=b"
+	for _, r := range []struct{ target, contentType, body, starts string }{
+		{"/orders", "application/json", `{"b": 1.0, "a": "\u00e9"}`, "652251db [bbe30849]"},
+		{"/orders", "application/json", "[]" + strings.Repeat(" ", 1<<20-2), "f1a80f93 []"},
+		{"/orders", "", " 1e0 ", "2bbc02eb []"},
+		{"/orders", "application/json", `{"a": 1, "a": 2}`, "66c98878 []"},
+		{"/orders", "application/json; boundary=b", `[ "--b" ]`, "5a8640a4 []"},
+		{"/orders", form, "b=1&a=%E9+", "e9baa2b8 []"},
+		{"/files", upload, "--b\r\n\xff\r\n--b--", "87426482 []"},
+		{"/or%20ders?b=1?&a=%20#c", "application/json", "{ }", "0e265dc3 []"},
+		{"/orders?", "", "", "c021f219 []"},
+		{"/caf\xe9?a=\xe9", "", "", "61adbaa9 []"},
+	} {
+		sent := httptest.NewRequest("POST", r.target, strings.NewReader(r.body))
+		sent.Header.Set("Content-Type", r.contentType)
+		got, err := fingerprintsOf(sent, &requestBody{}, DefaultBodyLimit)
+		starts := fmt.Sprintf("%.8s %.8s", got.Current, got.Older)
+		if starts != r.starts {
+			t.Errorf("%q with %.40q: got %s, %v", r.target, r.body, starts, err)
+		}
 	}
 }
 

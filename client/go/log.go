@@ -88,7 +88,8 @@ func nameOf(cookie string) string {
 
 const mostRoutes = 1000 // a client can invent paths
 
-var idInPath = regexp.MustCompile(`/(\d[^/]*|[\da-fA-F-]{16,})`)
+// A segment counts as an id if it has a digit or at least 20 characters.
+var idInPath = regexp.MustCompile(`/([^/]*\d[^/]*|[^/]{20,})`)
 
 // A routeSet has the routes that a warning has named.
 type routeSet struct {
@@ -98,7 +99,7 @@ type routeSet struct {
 
 // add reports whether the request's route is new.
 func (s *routeSet) add(r *http.Request) bool {
-	route := fmt.Sprintf("%.200s", idInPath.ReplaceAllString(actionOf(r), "/:id"))
+	route := fmt.Sprintf("%.200s", idInPath.ReplaceAllString(actionOf(r), "/*"))
 	s.lock.Lock()
 	defer s.lock.Unlock()
 	if s.routes[route] || len(s.routes) >= mostRoutes {

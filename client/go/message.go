@@ -37,22 +37,17 @@ var (
 	errMessageInAutocommit = errors.New("idempotency: HandleOnce needs an open transaction")
 )
 
-const (
-	findMessageSchema = `
-		SELECT pg_current_xact_id()::text, coalesce((
-			SELECT pronamespace::regnamespace::text
-			FROM pg_catalog.pg_proc
-			WHERE proname = 'idempotency_open'
-			ORDER BY pg_catalog.has_schema_privilege(pronamespace, 'USAGE') DESC,
-				pg_catalog.pg_function_is_visible(oid) DESC,
-				pronamespace::regnamespace::text = 'idempotency' DESC
-			LIMIT 1), '')`
+var findMessageSchema = `
+	SELECT transaction::text, coalesce(function, ''), coalesce(schema, '')
+	FROM pg_current_xact_id() AS transaction
+		LEFT JOIN (` + findFunction("idempotency_begin_message") + `) AS found ON true`
 
+const (
 	// sql/messages.sql has these functions.
 	beginMessage = `
 		SELECT @schema@.idempotency_begin_message(
 				$1::uuid, $2::text, $3::bytea, make_interval(secs => $4)),
-			pg_current_xact_id()::text`
+			pg_current_xact_id()::text, @schema@.idempotency_version()`
 	completeMessage = `SELECT @schema@.idempotency_complete_message($1::uuid)`
 )
 
@@ -91,8 +86,9 @@ func HandleOnce[Row interface{ Scan(...any) error }](
 	if isPlaceholder(message.ID) {
 		return false, fmt.Errorf("idempotency: the message id %s stands for a missing value", message.ID)
 	}
-	var firstTransaction, schema string
-	if err := queryRow(ctx, findMessageSchema).Scan(&firstTransaction, &schema); err != nil {
+	var firstTransaction, function, schema string
+	err = queryRow(ctx, findMessageSchema).Scan(&firstTransaction, &function, &schema)
+	if err != nil {
 		return false, fmt.Errorf("idempotency: finding the schema: %w", err)
 	}
 	if schema == "" {
@@ -103,13 +99,24 @@ func HandleOnce[Row interface{ Scan(...any) error }](
 		return queryRow(ctx, strings.ReplaceAll(statement, "@schema@", schema), arguments...)
 	}
 
+	if function != "idempotency_begin_message" { // otherwise the claim reads the version too
+		read := func(version *string) error { return call(readVersion).Scan(version) }
+		if err := readAndCheckVersion(function, read); err != nil {
+			return false, fmt.Errorf("idempotency: %w", err)
+		}
+	}
+
 	key, hash := deriveKey(message.Consumer, message.ID), sha256.Sum256(message.Payload)
-	var outcome, transaction string
+	var outcome, transaction, version string
 	err = call(beginMessage, key, message.Consumer, hash[:], message.TTL.Seconds()).
-		Scan(&outcome, &transaction)
-	switch {
-	case err != nil:
+		Scan(&outcome, &transaction, &version)
+	if err != nil {
 		return false, messageClaimError(err)
+	}
+	if err := checkVersion(version); err != nil {
+		return false, fmt.Errorf("idempotency: %w", err)
+	}
+	switch {
 	case transaction != firstTransaction:
 		return false, errMessageInAutocommit
 	case outcome == "replay":
@@ -135,9 +142,6 @@ func messageClaimError(err error) error {
 		return fmt.Errorf("%w: %w", ErrMessageInProgress, err)
 	case hasState(err, "IK002"): // PostgreSQL has refused to commit the claim alone
 		return fmt.Errorf("%w: %w", errMessageInAutocommit, err)
-	case hasState(err, "42883") && strings.Contains(err.Error(), "idempotency_begin_message"):
-		return fmt.Errorf("idempotency: this database has a pg_idempotency older than 1.9. "+
-			`Run "migrations/migrate up DATABASE": %w`, err)
 	default:
 		return fmt.Errorf("idempotency: claiming the message: %w", err)
 	}

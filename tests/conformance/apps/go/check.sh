@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the linters and the tests of client/go, and the lines of its README. Prints a line per test.
 #
-#   check.sh [released]   with the word, it compares with released versions, after tests/released/unpack.sh
+#   check.sh              runs all of them
 #   check.sh -run NAME    runs only these tests of the folder behaviour
 . "$(dirname "$0")/../../../support/lib.sh"
 . tests/conformance/apps/go/toolchain.sh
@@ -105,35 +105,6 @@ test_package() {
   test_that 'the tests with frameworks and a database' test_behaviour
 }
 
-# The lists come from one thread, so the race detector would only make them slow.
-list_fingerprints() { # FOLDER-OF-PACKAGE FILE
-  FINGERPRINTS=$2 go -C "$1" test -vet=off -count=1 -tags released -run ListFingerprints .
-}
-
-fingerprints_are_those_of_the_release() {
-  cp -r tests/released/1.10/client/go "$work/package_1.10" &&
-    cp client/go/released_test.go "$work/package_1.10" &&
-    list_fingerprints "$work/package_1.10" "$work/released.txt" &&
-    list_fingerprints client/go "$work/current.txt" &&
-    diff "$work/released.txt" "$work/current.txt"
-}
-
-test_beside_the_release() {
-  local version
-  test_that '1.10: the fingerprints of generated documents' fingerprints_are_those_of_the_release
-  new_database old
-  psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname old --file tests/released/1.6/client/node/schema.sql >/dev/null
-  cp -r "$module" "$work/go"
-  cp tests/released/1.6/client/examples/languages/at_most_once.go "$work/go/upgrade"
-  go -C "$work/go" mod edit -replace "pg-idempotency/idempotency=$PWD/client/go"
-  test_that 'the file and the database of 1.6' go_test "$work/go" -tags released ./upgrade
-  for version in 1.7 1.8; do
-    cp -r "tests/released/$version/go" "$work/go/released_$version"
-    test_that "$version: the public names of the package" \
-      env PGDATABASE=shop go -C "$work/go" run -race "./released_$version"
-  done
-}
-
 start_server
 new_database shop
 migrations/migrate portable dbname=shop --schema idempotency >/dev/null
@@ -142,7 +113,6 @@ case ${1:-} in
     test_package
     test_installation
     ;;
-  released) test_beside_the_release ;;
   -run) test_behaviour "$@" || failed=1 ;;
   *) sed -n '4,5s/^#   /usage: /p' "$module/check.sh" >&2 && exit 2 ;;
 esac

@@ -68,7 +68,8 @@ func TestEachBodyCostsTwoStatements(t *testing.T) {
 	}
 }
 
-// Version 1.7 asked PostgreSQL, whose SQL-only function hashes the bytes of very deep JSON.
+// A key of format 4 or 5 can have the fingerprint of the SQL-only function, which hashes the bytes
+// of very deep JSON.
 func TestKeyWithAFingerprintFromPostgreSQLReplays(t *testing.T) {
 	s := newShop(t, idempotency.Options{}).serveWrapped(created)
 	s.post("/", s.key, "") // adds the principal
