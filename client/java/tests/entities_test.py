@@ -2,6 +2,7 @@
 
 Where a key changes the rows, the log must give a remedy, and that remedy must work.
 """
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -62,7 +63,8 @@ class Route:
         return outcome
 
     def log(self) -> str:
-        starts = f"POST {self.path} ", f"POST {self.path}:"
+        name = re.sub(r"[^/]{20,}", "*", self.path)  # a warning takes such a segment for an id
+        starts = f"POST {name} ", f"POST {self.path}:"
         lines = self.t.log_lines()[self.first_log_line :]
         return "\n".join(line for line in lines if any(start in line for start in starts))
 

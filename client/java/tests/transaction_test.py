@@ -344,7 +344,7 @@ def test_filter_with_a_higher_order_runs_after_ours(t: Trial) -> None:
 
 @pytest.mark.parametrize("route", ["/plain", "/own/plain"])
 @pytest.mark.parametrize("text", ['[ "\\u20ac" ]', "[ " * 500 + "]" * 500], ids=["euro", "deep"])
-def test_json_that_1_7_hashed_as_bytes_is_replayed(t: Trial, route: str, text: str) -> None:
+def test_json_that_postgresql_hashed_as_bytes_is_replayed(t: Trial, route: str, text: str) -> None:
     first = t.post(ORDER, route, body=text.encode())
     of_bytes = hashlib.sha256(f"POST\n{route}\n{text}".encode()).digest()
     update = "UPDATE idempotency_keys SET request_sha256 = %s WHERE key = %s RETURNING true"

@@ -2,11 +2,12 @@
 import hashlib
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 from middleware_test import trial
 from proxy import FORBIDDEN
-from rules.requests import upload
+from rules.requests import FORM, upload
 from script import ORDER
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -29,13 +30,36 @@ def spools(t: Trial, **request: object) -> int:
 
 
 def test_each_body_has_the_fingerprint_that_postgresql_would_make(t: Trial) -> None:
-    """Up to 1.7, PostgreSQL made the fingerprint of JSON, and those keys have to replay."""
+    """PostgreSQL made the fingerprint of some keys of formats 4 and 5, which have to replay."""
     bodies = {bytes.fromhex(vector["body"]) for vector in json.loads(VECTORS.read_text())}
     for body in sorted(bodies | {b"", b" ", b"\t\r\n -1.0", b" true", b" false", b" null"}):
         t.key = new_key()
         expect_fresh(t.post(ORDER, "/any/own", body=body))
         query = "SELECT encode(idempotency_fingerprint('POST', '/any/own', %s), 'hex')"
         assert stored_fingerprint(t).decode() == t.value(query, body), body[:100]
+
+
+A_FORM = {"content_type": FORM, "body": b"b=x+%C3%A9&a=2&&c&a=%F0%9F%98%80"}
+AN_UPLOAD = dict(zip(("content_type", "body"), upload("first", b"\xff\r\n")))
+
+
+@pytest.mark.parametrize(
+    ("target", "sent", "start"),
+    [
+        ("/own", A_FORM, "899708c3"),
+        ("/own?", A_FORM, "899708c3"),
+        ("/own?a=1&z=%20", A_FORM, "3f6e837b"),
+        ("/own", A_FORM | {"content_type": f"{FORM}; charset=UTF-8"}, "69bedb15"),
+        ("/own", A_FORM | {"method": "PUT"}, "6141ae2a"),
+        ("/own", AN_UPLOAD, "4b43af55"),
+        ("/own?a=1&z=%20", AN_UPLOAD, "c734164f"),
+    ],
+)
+def test_form_keeps_the_fingerprint_of_stored_keys(
+    t: Trial, target: str, sent: dict[str, Any], start: str
+) -> None:
+    expect_fresh(t.post(ORDER, target, **sent))
+    assert stored_fingerprint(t).decode()[:8] == start
 
 
 @pytest.mark.parametrize(("length", "is_canonical"), [(MIB, True), (MIB + 1, False)])

@@ -19,7 +19,6 @@ final class Attempt {
   private final Map<String, Object> request = new HashMap<>(); // for idempotency_open
   private Waiting.Key ownKey;
   private Reply.Claim claim;
-  private boolean isMarked;
   private boolean mayHoldKey; // without a handler that will close it
   private boolean closesLate; // the response has not waited for the close
 
@@ -36,15 +35,13 @@ final class Attempt {
     request.putAll(opening.members());
     // Each open has the same attempt, so it takes back a claim whose reply was lost.
     request.put("attempt", UUID.randomUUID().toString());
+    request.put("mark_first", true);
     try {
       Reply reply = openAndWait();
       if (!reply.says("run")) {
         mayHoldKey &= reply.isInProgress(); // our own lost transaction can be the other attempt
         events.replayedOrRefused(reply);
         return reply;
-      }
-      if (!isMarked) {
-        repeating(this::mark);
       }
       mayHoldKey = false;
       waiting.started(ownKey, this);
@@ -80,7 +77,7 @@ final class Attempt {
   private Reply open() throws Failure {
     try {
       for (int tries = 0; tries < TRIES; tries++) {
-        Reply reply = openWithMarkIfPossible();
+        Reply reply = store.open(request);
         if (reply.says("run")) {
           claim = reply.claim();
           mayHoldKey = true;
@@ -94,29 +91,6 @@ final class Attempt {
       mayHoldKey |= failure.isLostReply();
       throw failure;
     }
-  }
-
-  private Reply openWithMarkIfPossible() throws Failure {
-    if (!store.refusesMarkFirst) {
-      try {
-        Reply reply = store.open(with(request, "mark_first"));
-        isMarked = reply.says("run");
-        return reply;
-      } catch (Failure failure) {
-        if (!failure.isRefusedArgument()) {
-          throw failure;
-        }
-      }
-    }
-    Reply reply = store.open(request);
-    store.refusesMarkFirst = true; // only now is it certain which member was refused
-    return reply;
-  }
-
-  private boolean mark() throws Failure {
-    store.mark(claim);
-    isMarked = true;
-    return isMarked;
   }
 
   /** Frees a key whose handler has not run, and returns whether that is done. */
@@ -133,7 +107,8 @@ final class Attempt {
 
   /** Ends the attempt. If PostgreSQL is away, the reply changes nothing, and this keeps trying. */
   Reply close(Outcome outcome) {
-    if (outcome.status() >= 500 && !outcome.isTemporary()) {
+    // After a 408 the handler may still write.
+    if ((outcome.status() >= 500 || outcome.status() == 408) && !outcome.isTemporary()) {
       events.unknownOutcome(outcome.status(), claim);
     }
     try {
@@ -152,7 +127,7 @@ final class Attempt {
   /** Returns the reply that a close would get, so that a response and its replays are equal. */
   Reply previewClose(Outcome outcome) {
     try {
-      return store.closeAndRollBack(claim, with(outcome.members(), "marked"), outcome.body());
+      return store.closeAndRollBack(claim, asMarked(outcome), outcome.body());
     } catch (Failure failure) { // the real close reports a failure that lasts
       return Reply.UNCHANGED;
     }
@@ -165,23 +140,7 @@ final class Attempt {
   }
 
   private Reply closeOnce(Outcome outcome) throws Failure {
-    // A session before 1.7 refuses "marked", and its claims have no fingerprint.
-    if (claim.json().contains("\"fingerprint\"")) {
-      try {
-        return closeAsMarked(outcome);
-      } catch (Failure failure) {
-        if (!failure.isRefusedArgument()) {
-          throw failure;
-        }
-      }
-    }
-    Reply reply = store.close(claim, outcome.members(), outcome.body());
-    reportClose(outcome, reply);
-    return reply;
-  }
-
-  private Reply closeAsMarked(Outcome outcome) throws Failure {
-    Reply reply = store.close(claim, with(outcome.members(), "marked"), outcome.body());
+    Reply reply = store.close(claim, asMarked(outcome), outcome.body());
     reportClose(outcome, reply);
     if (reply.says("watch")) {
       events.lostKey(sentStatus(outcome, reply), claim);
@@ -190,10 +149,6 @@ final class Attempt {
   }
 
   private void reportClose(Outcome outcome, Reply reply) {
-    // After a timeout the handler may still write. Only a database before 1.8 stores the 408.
-    if (outcome.status() == 408 && !outcome.isTemporary() && !reply.says("stored")) {
-      events.unknownOutcome(outcome.status(), claim);
-    }
     if (!reply.says("watch") || reply.status() == 0) {
       events.report(reply.says("stored") ? Kind.STORED : Kind.NOT_STORED, outcome.status(), "");
       return;
@@ -212,10 +167,10 @@ final class Attempt {
     return closesLate || reply.status() == 0 ? outcome.status() : reply.status();
   }
 
-  private static Map<String, Object> with(Map<String, Object> members, String flag) {
-    var more = new HashMap<>(members);
-    more.put(flag, true);
-    return more;
+  private static Map<String, Object> asMarked(Outcome outcome) {
+    var members = new HashMap<>(outcome.members());
+    members.put("marked", true);
+    return members;
   }
 
   private <T> T repeating(Store.Call<T> call) throws Failure {

@@ -102,9 +102,4 @@ final class Failure extends Exception {
     boolean isLate = isLostReply() && error.getCause() instanceof SocketTimeoutException;
     return isPoolFull || isLate || String.valueOf(error.getSQLState()).matches("55P03|57014|53300");
   }
-
-  /** Whether a function has refused an argument, as an older one does with a new member. */
-  boolean isRefusedArgument() {
-    return is("22023");
-  }
 }

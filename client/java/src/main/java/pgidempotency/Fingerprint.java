@@ -79,9 +79,9 @@ final class Fingerprint extends OutputStream {
   }
 
   /**
-   * Version 1.7 asked PostgreSQL for the fingerprint. The SQL-only installation hashes the bytes of
-   * JSON that is too deep for its stack, or that has a character which the database's encoding
-   * lacks.
+   * PostgreSQL has computed the fingerprint of some keys of formats 4 and 5. The SQL-only
+   * installation hashes the bytes of JSON that is too deep for its stack, or that has a character
+   * which the database's encoding lacks.
    */
   private static boolean mayHaveCountedAsBytes(CanonicalJson json) {
     return json.depth() >= TOO_DEEP_FOR_SQL || json.text().chars().anyMatch(letter -> letter > 127);

@@ -77,7 +77,7 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
     return isInProgress() && !member("age_ms").isEmpty();
   }
 
-  /** How long the other attempt has held the key. A database before 1.7 does not tell. */
+  /** How long the other attempt has held the key. */
   Duration ageOfOtherAttempt() {
     String milliseconds = member(says("wait") ? "running_ms" : "age_ms");
     return Duration.ofMillis(milliseconds.isEmpty() ? 0 : Long.parseLong(milliseconds));

@@ -6,22 +6,14 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
 import pgidempotency.Connections.Patience;
 
 /** The SQL calls. Outside of a transaction, each commits by itself, and is safe to repeat. */
 final class Store {
-  private static final String FIND_SCHEMA =
-      """
-      SELECT pronamespace::regnamespace::text AS schema, is_usable,
-        quote_ident(current_user) AS role
-      FROM pg_catalog.pg_proc, pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable
-      WHERE proname = 'idempotency_open'
-      ORDER BY is_usable DESC, pg_catalog.pg_function_is_visible(oid) DESC,
-        pronamespace::regnamespace::text = 'idempotency' DESC
-      LIMIT 1
-      """;
+  private static final String FIND_SCHEMA = Installation.queryFor("idempotency_open");
   private static final String SELECT_REPLY =
       """
       SELECT next, status, body, claim, claim ->> 'principal_id' AS principal_id,
@@ -37,9 +29,6 @@ final class Store {
   private final Connections connections;
   private final Cache cache;
   private final Connection transaction; // null if each call takes a connection from our pool
-
-  /** Whether the database has turned out to be older than 1.7. */
-  volatile boolean refusesMarkFirst;
 
   Store(Connections connections) {
     this(connections, new Cache(), null);
@@ -90,15 +79,6 @@ final class Store {
         Store::replyIn,
         Json.of(request),
         previous == null ? null : previous.json());
-  }
-
-  void mark(Reply.Claim claim) throws Failure {
-    String sql =
-        """
-        SELECT %s.idempotency_mark(principal_id, key, attempt, true)
-        FROM json_to_record(?::json) AS claim (principal_id uuid, key uuid, attempt uuid)
-        """;
-    call(forWrite(keyWait()), sql, row -> row.getBoolean(1), claim.json());
   }
 
   Reply close(Reply.Claim claim, Map<String, Object> response, byte[] body) throws Failure {
@@ -191,11 +171,17 @@ final class Store {
   /** Runs a statement in which %s stands for the schema of our functions. */
   private <T> T call(Patience patience, String sql, RowReader<T> reader, Object... values)
       throws Failure {
-    Installation known = cache.installation;
+    Found known = cache.installation;
     if (known == null) {
       known = findInstallation();
       cache.installation = known;
     }
+    return call(known, patience, sql, reader, values);
+  }
+
+  private <T> T call(
+      Found known, Patience patience, String sql, RowReader<T> reader, Object... values)
+      throws Failure {
     try {
       return query(patience, sql.formatted(known.schema()), reader, values);
     } catch (Failure failure) {
@@ -206,22 +192,36 @@ final class Store {
     }
   }
 
-  private Installation findInstallation() throws Failure {
+  private Found findInstallation() throws Failure {
     requirePostgreSql();
-    Installation found =
+    Found found =
         query(
             Patience.READ,
             FIND_SCHEMA,
             row ->
-                new Installation(
-                    row.getString("schema"), row.getBoolean("is_usable"), row.getString("role")));
+                new Found(
+                    row.getString("function"),
+                    row.getString("schema"),
+                    row.getBoolean("is_usable"),
+                    row.getString("role")));
     if (found == null) {
       throw new Failure("The database has no function idempotency_open. Install pg_idempotency.");
     }
     if (!found.isUsable()) {
       throw missingGrant(found.role(), "it lacks USAGE on the schema " + found.schema());
     }
+    Optional<String> refusal = Installation.refusalOf(versionOf(found));
+    if (refusal.isPresent()) {
+      throw new Failure(refusal.get());
+    }
     return found;
+  }
+
+  private String versionOf(Found found) throws Failure {
+    if (!Installation.canReadVersion(found.function())) {
+      return Installation.FIRST_VERSION;
+    }
+    return call(found, Patience.READ, Installation.READ_VERSION, row -> row.getString(1));
   }
 
   /** Many applications run their tests on H2. */
@@ -272,7 +272,7 @@ final class Store {
 
   /** What we have learned about the database. */
   private static final class Cache {
-    volatile Installation installation;
+    volatile Found installation;
     volatile Duration waitLimit;
     volatile String errorUrl;
   }
@@ -286,5 +286,5 @@ final class Store {
     T read(ResultSet row) throws SQLException;
   }
 
-  private record Installation(String schema, boolean isUsable, String role) {}
+  private record Found(String function, String schema, boolean isUsable, String role) {}
 }

@@ -4,7 +4,6 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import org.springframework.boot.context.properties.ConfigurationProperties;
-import org.springframework.boot.context.properties.bind.ConstructorBinding;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.util.unit.DataSize;
 
@@ -33,50 +32,4 @@ public record IdempotencyProperties(
     @DefaultValue("4") int poolSize,
     @DefaultValue List<String> keyRequired,
     @DefaultValue Map<String, Duration> ttl,
-    Integer order) {
-
-  /**
-   * Spring binds the properties through this constructor.
-   *
-   * @param enabled whether the filter is registered
-   * @param exclude the routes that the filter ignores
-   * @param oneTimeSecret the routes whose responses stay out of the database
-   * @param temporaryStatuses the error statuses that free the key on all routes, so a retry runs
-   * @param bodyLimit the longest body of a request with a key, or null for the default
-   * @param poolSize the number of connections that the filter may open
-   * @param keyRequired the routes on which a user's write without a key gets a 400
-   * @param ttl how long keys are kept, by route
-   * @param order the filter's order, or null to run it last
-   */
-  @ConstructorBinding
-  public IdempotencyProperties {}
-
-  /**
-   * Takes only the properties of version 1.7.
-   *
-   * @param enabled whether the filter is registered
-   * @param exclude the routes that the filter ignores
-   * @param oneTimeSecret the routes whose responses stay out of the database
-   * @param temporaryStatuses the error statuses that free the key on all routes, so a retry runs
-   * @param bodyLimit the longest body of a request with a key, or null for the default
-   * @param poolSize the number of connections that the filter may open
-   */
-  public IdempotencyProperties(
-      boolean enabled,
-      List<String> exclude,
-      List<String> oneTimeSecret,
-      List<Integer> temporaryStatuses,
-      DataSize bodyLimit,
-      int poolSize) {
-    this(
-        enabled,
-        exclude,
-        oneTimeSecret,
-        temporaryStatuses,
-        bodyLimit,
-        poolSize,
-        List.of(),
-        Map.of(),
-        null);
-  }
-}
+    Integer order) {}
