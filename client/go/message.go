@@ -43,7 +43,7 @@ var findMessageSchema = `
 		LEFT JOIN (` + findFunction("idempotency_begin_message") + `) AS found ON true`
 
 const (
-	// sql/messages.sql has these functions.
+	// sql/requests/messages.sql has these functions.
 	beginMessage = `
 		SELECT @schema@.idempotency_begin_message(
 				$1::uuid, $2::text, $3::bytea, make_interval(secs => $4)),

@@ -106,7 +106,7 @@ test('a success after a read says that a route that only reads needs nothing', a
 });
 
 test('the package and the server call the same errors temporary', async () => {
-  const server = await readFile('sql/end_attempt.sql', 'utf8');
+  const server = await readFile('sql/requests/end_attempt.sql', 'utf8');
   const [, pattern] = /sqlstates.*?like_regex "(.*?)"/s.exec(server);
   const own = await readFile('client/node/src/exchange/own_commits.js', 'utf8');
   assert.ok(own.includes(`TEMPORARY = /${pattern}/`));

@@ -12,7 +12,7 @@ import java.util.UUID;
 
 /** The SQL calls for one {@link Message}, which run in the caller's transaction. */
 final class MessageStore {
-  // sql/messages.sql has these functions.
+  // sql/requests/messages.sql has these functions.
   private static final String BEGIN_FUNCTION = "idempotency_begin_message";
   private static final String BEGIN =
       """
