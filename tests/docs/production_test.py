@@ -142,7 +142,7 @@ def test_rules_about_failovers_run_with_each_setting(setting: str) -> None:
 
 def test_page_defines_each_event_of_the_packages() -> None:
     defined = {kind for row in manual.rows("production-events") for kind in row[0].split(", ")}
-    types = (ROOT / "client/node/index.d.ts").read_text()
+    types = (ROOT / "client/node/src/index.d.ts").read_text()
     union = types.split("export interface Event {")[1].split(";")[0]
     assert defined == set(re.findall(r"'(\w+)'", union))
 

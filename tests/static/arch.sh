@@ -85,10 +85,10 @@ layers_see extension 'begin.cpp (keys) imports http/end_request.hpp' extension/k
 layers_see extension 'pg/spi.cpp (pg) imports settings.hpp' extension/pg/spi.cpp '#include "settings.hpp"'
 layers_see cpp 'store.cpp (protocol) imports libpq/pipeline.hpp' client/src/store.cpp '#include "libpq/pipeline.hpp"'
 layers_see cpp 'other guarantee' client/src/one_transaction/steps.cpp '#include "own_commits/waiting.hpp"'
-layers_see node 'transaction/pool.js (transaction) imports store.js' client/node/transaction/pool.js "require('../store.js');"
-layers_see node 'cycle: .*exchange/route.js' client/node/exchange/route.js "require('../exchange');"
-layers_see node 'other guarantee' client/node/transaction/pool.js "require('../own_commits/watch.js');"
-layers_see node 'helpers/new.js has no layer' client/node/helpers/new.js ''
+layers_see node 'transaction/pool.js (transaction) imports exchange/store.js' client/node/src/transaction/pool.js "require('../exchange/store.js');"
+layers_see node 'cycle: .*exchange/route.js' client/node/src/exchange/route.js "require('./exchange');"
+layers_see node 'other guarantee' client/node/src/transaction/pool.js "require('../own_commits/watch.js');"
+layers_see node 'helpers/new.js has no layer' client/node/src/helpers/new.js ''
 layers_see python '_base/log.py (base) imports flask.py' $package/_base/log.py 'def later():\n    import pg_idempotency.flask'
 layers_see python '_base/log.py (base) imports _exchange/exchange.py' $package/_base/log.py 'if TYPE_CHECKING:\n    from .._exchange import exchange'
 layers_see python 'cycle: .*store.py' $package/_store/store.py 'from pg_idempotency._exchange.exchange import Exchange'
