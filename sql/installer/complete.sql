@@ -6,11 +6,6 @@ DECLARE
   replaced text;
   added text;
 BEGIN
-  IF to_regprocedure(home || '.idempotency_install()') IS NULL THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'the files of pg_idempotency on the server are older than migrate',
-      HINT = 'Install the new files on the server first.';
-  END IF;
   IF current_setting('idempotency_migrate.replace')::boolean THEN
     replaced := 'replaced the functions with those of the ' ||
       CASE current_setting('idempotency_migrate.wanted')

@@ -3,12 +3,25 @@
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
+  our_version text := current_setting('idempotency_migrate.version');
   version text;
   newest text;
 BEGIN
   IF current_setting('idempotency_migrate.wanted') <> 'extension' THEN
     RETURN;
   END IF;
+
+  SELECT installed_version, default_version INTO version, newest
+  FROM pg_available_extensions
+  WHERE name = 'pg_idempotency';
+  IF string_to_array(newest, '.')::integer[] < string_to_array(our_version, '.')::integer[] THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the extension pg_idempotency on this server is too old',
+      DETAIL = format('Its files have version %s.', newest),
+      HINT = format('Install the files of version %s on the server (see docs/upgrading.md). '
+        'Then run this again.', our_version);
+  END IF;
+
   IF current_setting('idempotency_migrate.replace')::boolean THEN
     BEGIN
       EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
@@ -24,9 +37,6 @@ BEGIN
     RETURN;
   END IF;
 
-  SELECT installed_version, default_version INTO version, newest
-  FROM pg_available_extensions
-  WHERE name = 'pg_idempotency';
   IF version <> newest THEN
     BEGIN
       ALTER EXTENSION pg_idempotency UPDATE;
