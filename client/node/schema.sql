@@ -91,7 +91,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_revoke IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_revoke(regclass) IS
 'Internal: revokes TRIGGER and REFERENCES on a new table from all roles but its owner.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
@@ -217,7 +217,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_tables IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_tables(regnamespace) IS
 'Internal: creates the tables that are missing.';
 -- Creates our two group roles.
 
@@ -247,7 +247,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_roles IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_roles() IS
 'Internal: creates the roles that are missing.';
 -- The privileges that our roles need.
 
@@ -332,7 +332,7 @@ AS $$
   WHERE NOT has_function_privilege(grantee, routine, 'EXECUTE')
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_grants(regnamespace) IS
 'Internal: lists the privileges that idempotency_app, idempotency_worker and pg_monitor lack.';
 -- The warnings at the end of an installation.
 
@@ -454,7 +454,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_warnings(regnamespace) IS
 'Internal: warns if Citus needs its migration, if another role owns the schema of a superuser''s '
 'tables, if new users cannot be added, or if default privileges have opened the tables or the '
 'cleanup to other roles.';
@@ -514,7 +514,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install IS
+COMMENT ON FUNCTION @extschema@.idempotency_install() IS
 'Creates the tables in the functions'' schema, and the roles `idempotency_app` and '
 '`idempotency_worker` with their privileges. You can run it again, because it adds only what is '
 'missing. Returns a row per change. Example: SELECT idempotency_install();';
@@ -614,7 +614,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_read_setting IS
+COMMENT ON FUNCTION @extschema@.idempotency_read_setting(text) IS
 'Internal: reads a setting from the table or the defaults, and keeps it for the session.';
 
 -- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
@@ -634,7 +634,7 @@ LANGUAGE sql STABLE PARALLEL SAFE
 RETURN (pg_catalog.current_setting('idempotency.' || name, true) = value
   AND pg_catalog.current_setting('idempotency_valid.' || name, true) = value) IS TRUE;
 
-COMMENT ON FUNCTION @extschema@.idempotency_setting_is IS
+COMMENT ON FUNCTION @extschema@.idempotency_setting_is(text, text) IS
 'Internal: whether this session has read a setting already, and it still has this value.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -673,7 +673,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_require IS
+COMMENT ON FUNCTION @extschema@.idempotency_require(text, text) IS
 'Internal: raises an error if an argument is null.';
 
 -- A regular expression would take longer.
@@ -681,7 +681,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS b
 RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
   AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuid(text) IS
 'Internal: whether a text is a UUID in its usual form.';
 
 -- An update keeps these types, because views of the application and requests that are running use them.
@@ -718,7 +718,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_time_in IS
+COMMENT ON FUNCTION @extschema@.idempotency_time_in(uuid) IS
 'Internal: when the client made a UUIDv7, by its own clock.';
 
 -- The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
@@ -892,7 +892,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_claim IS
+COMMENT ON FUNCTION @extschema@.idempotency_claim(
+  uuid, uuid, text, bytea, interval, timestamptz, boolean, uuid, uuid) IS
 'Internal: claims a key, or says why the request cannot have it.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
@@ -907,7 +908,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_require_in_time IS
+COMMENT ON FUNCTION @extschema@.idempotency_require_in_time(text) IS
 'Internal: raises IK006 if a claim has found its key too old or too new.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
@@ -937,7 +938,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_size IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_size(integer) IS
 'Internal: raises an error if a response is larger than response_limit.';
 
 -- Usually the row is that of the last claim. A search in the index would make SERIALIZABLE transactions conflict with the requests of other keys, and so would
@@ -962,7 +963,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_place IS
+COMMENT ON FUNCTION @extschema@.idempotency_place(uuid, uuid) IS
 'Internal: finds the row of a key that this transaction started.';
 
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
@@ -1002,14 +1003,15 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_store IS
+COMMENT ON FUNCTION @extschema@.idempotency_store(
+  uuid, uuid, integer, jsonb, uuid, timestamptz, jsonb) IS
 'Internal: completes a key, and returns whether it did so inside of a savepoint.';
 
 -- client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_final_errors() RETURNS integer[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY[400, 403, 404, 409, 410, 412, 413, 415, 422];
 
-COMMENT ON FUNCTION @extschema@.idempotency_final_errors IS
+COMMENT ON FUNCTION @extschema@.idempotency_final_errors() IS
 'Internal: the statuses of the errors that are stored.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
@@ -1095,7 +1097,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_completed IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_completed() IS
 'Internal: the trigger that refuses a COMMIT while a started key has no response.';
 
 CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON @extschema@.idempotency_keys DEFERRABLE INITIALLY DEFERRED
@@ -1159,7 +1161,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_state_of_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_state_of_attempt(
+  integer, jsonb, timestamptz, timestamptz) IS
 'Internal: whether an attempt is running, has left its key free, has finished, or is unknown.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
@@ -1205,7 +1208,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
+COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes() IS
 'Lists the keys whose handler committed a write and then failed or went silent, so their retries '
 'get `outcome_unknown`. `first_status` is null if there was no response. Reads the whole table. '
 'Example: SELECT key, action FROM idempotency_unknown_outcomes();';
@@ -1217,7 +1220,7 @@ RETURN pg_catalog.timezone('UTC', pg_catalog.timezone('UTC', pg_catalog.clock_ti
   OPERATOR(pg_catalog.-)
   @extschema@.idempotency_setting('takeover_after'::pg_catalog.text)::pg_catalog.interval);
 
-COMMENT ON FUNCTION @extschema@.idempotency_silent_since IS
+COMMENT ON FUNCTION @extschema@.idempotency_silent_since() IS
 'Internal: an attempt that began at this time or earlier no longer counts as running.';
 
 -- idempotency_open_cases runs this function with the privileges of the table's owner. So this
@@ -1243,7 +1246,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_count_open_cases IS
+COMMENT ON FUNCTION @extschema@.idempotency_count_open_cases(regclass, timestamptz) IS
 'Internal: the part of idempotency_open_cases that both installations share.';
 
 -- Reads a key for an operator. Its state is null if there is no such key, settled, in_steps or
@@ -1283,7 +1286,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_read_key IS
+COMMENT ON FUNCTION @extschema@.idempotency_read_key(regnamespace, uuid, uuid, boolean) IS
 'Internal: reads a key and its state, for the functions that change an open case.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_prolong_cases(ttl interval)
@@ -1329,7 +1332,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases IS
+COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases(interval) IS
 'Keeps each open case for at least `ttl` from now, and returns their number. Reads the whole '
 'table. Example: SELECT idempotency_prolong_cases(''30 days'');';
 -- Finds a request by its user and key, as given in a support ticket, and says what has become of
@@ -1494,7 +1497,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_read_request IS
+COMMENT ON FUNCTION @extschema@.idempotency_read_request(
+  regclass, timestamptz, text, text, text, boolean) IS
 'Internal: the part of idempotency_lookup that both installations share.';
 -- Finds and removes stored secrets. If a route returns a token, and lacks the rule one_time_secret,
 -- we store that token with the response, even if the application never stores it.
@@ -1703,7 +1707,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_search_secrets IS
+COMMENT ON FUNCTION @extschema@.idempotency_search_secrets(regclass, integer) IS
 'Internal: the part of idempotency_stored_secrets that both installations share.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_remove_secrets(action text)
@@ -1914,7 +1918,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_remove_secrets IS
+COMMENT ON FUNCTION @extschema@.idempotency_remove_secrets(text) IS
 'Removes the stored responses of an action, as it is stored or as `idempotency_stored_secrets` '
 'prints it, and the tokens in its paths. The keys stay used. Returns how many it has changed, and '
 'warns if it has skipped any or found none. Example: see docs/packages.md.';
@@ -1976,7 +1980,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_bind_request IS
+COMMENT ON FUNCTION @extschema@.idempotency_bind_request(uuid, uuid, jsonb) IS
 'Internal: binds the key of a request with steps to its fingerprint.';
 
 -- Tells whether a savepoint has written since the claim. Such a savepoint holds a lock on its own
@@ -1995,7 +1999,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_savepoint_has_written IS
+COMMENT ON FUNCTION @extschema@.idempotency_savepoint_has_written(xid) IS
 'Internal: whether a savepoint has written since the key was claimed, and was not rolled back.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_error(
@@ -2069,7 +2073,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_after_error IS
+COMMENT ON FUNCTION @extschema@.idempotency_after_error(uuid, uuid, integer, jsonb, jsonb, jsonb) IS
 'Internal: the next step after a response that is not a success, or null if it is stored now.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_close(claim json, response jsonb, body bytea DEFAULT NULL)
@@ -2246,7 +2250,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_close IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_close(jsonb, jsonb) IS
 'Internal: refuses the arguments of idempotency_close that make no sense.';
 -- The check of deferred constraints. The extension has these two routines in C, and ../deferred.sql
 -- has what both installations share.
@@ -2333,7 +2337,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_given_headers IS
+COMMENT ON FUNCTION @extschema@.idempotency_given_headers(jsonb) IS
 'Internal: the headers of a handler, except those of one connection, one browser or this moment.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_run_command(principal uuid, id uuid)
@@ -2380,7 +2384,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_has_run_command IS
+COMMENT ON FUNCTION @extschema@.idempotency_has_run_command(uuid, uuid) IS
 'Internal: whether a command has written or locked rows since a key was started, even if it was '
 'rolled back.';
 
@@ -2415,7 +2419,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_store_page IS
+COMMENT ON FUNCTION @extschema@.idempotency_store_page(uuid, uuid, integer, jsonb, uuid, jsonb) IS
 'Internal: stores a page or a redirect, but only if the operation may have had an effect.';
 
 -- The planner inlines the next three functions. Their argument "given" holds the handler's headers,
@@ -2425,7 +2429,7 @@ RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN (given ->> 'Content-Type' LIKE ANY ('{text/html%,application/xhtml%}')) IS TRUE;
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_page IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_page(jsonb) IS
 'Internal: whether a response is an HTML page.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_succeeds(status integer, given jsonb)
@@ -2433,7 +2437,7 @@ RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN status BETWEEN 200 AND 299 OR (status BETWEEN 301 AND 303 AND given ? 'Location') IS TRUE;
 
-COMMENT ON FUNCTION @extschema@.idempotency_succeeds IS
+COMMENT ON FUNCTION @extschema@.idempotency_succeeds(integer, jsonb) IS
 'Internal: whether a response is a success, which includes a redirect from 301 to 303.';
 
 -- Tells whether an error response is stored. An HTML error page is not, so that a person can
@@ -2447,7 +2451,7 @@ RETURN status = ANY (@extschema@.idempotency_final_errors())
   AND NOT @extschema@.idempotency_is_page(given)
   AND is_secret IS NOT TRUE;
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_final_error IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_final_error(integer, jsonb, boolean) IS
 'Internal: whether a response is an error that is stored.';
 
 -- Tells whether storing only the JSON body is enough to replay a response. The argument "given"
@@ -2470,7 +2474,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_plain IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_plain(text, jsonb, jsonb, json) IS
 'Internal: whether a retry gets the same response from its JSON alone.';
 
 -- Returns only the members id, version and code of a body, without converting the rest to jsonb.
@@ -2492,7 +2496,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_members_of IS
+COMMENT ON FUNCTION @extschema@.idempotency_members_of(json) IS
 'Internal: the members of a body that decide about the response and its headers.';
 
 -- Returns only the members id, version and code of a large body, or NULL for a small body. We parse
@@ -2516,7 +2520,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_members_if_large IS
+COMMENT ON FUNCTION @extschema@.idempotency_members_if_large(text) IS
 'Internal: the members of a body that decide about the response and its headers, or null if the '
 'body is small enough for jsonb.';
 
@@ -2542,7 +2546,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_members_above_limit IS
+COMMENT ON FUNCTION @extschema@.idempotency_members_above_limit(text) IS
 'Internal: the members that decide about a response above jsonb_limit, and about its headers.';
 
 -- Returns the members id and version of a body that is stored as it was sent, if its first bytes
@@ -2564,7 +2568,7 @@ RETURN CASE
   END
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_members_at_start IS
+COMMENT ON FUNCTION @extschema@.idempotency_members_at_start(text, jsonb) IS
 'Internal: the members that decide about a response with its own headers, without parsing it.';
 
 -- Stores a final response under its key, and returns the headers to send. The arguments are:
@@ -2701,7 +2705,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_end IS
+COMMENT ON FUNCTION @extschema@.idempotency_end(
+  uuid, uuid, integer, text, bytea, jsonb, boolean, boolean, uuid, text, timestamptz, jsonb) IS
 'Internal: completes a key with a final response, or frees the key.';
 -- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here uses LANGUAGE sql,
 -- because PostgreSQL would parse and plan such a function again in each request.
@@ -2759,7 +2764,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_number IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_number(text) IS
 'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
 
 -- Writes a string as JSON. PostgreSQL's type text cannot hold U+0000, so idempotency_canonical_json
@@ -2782,7 +2787,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_string IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_string(text) IS
 'Internal: writes a string as canonical JSON.';
 
 -- Members are ordered by their UTF-16 code units: characters from U+E000 to U+FFFF come last.
@@ -2806,7 +2811,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_sort_key IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_sort_key(text) IS
 'Internal: a text whose bytes sort as the name of a member does in canonical JSON.';
 
 -- Each level of a recursion holds copies of its text, so a plain recursion would need depth times
@@ -2885,7 +2890,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_value IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_value(json, integer) IS
 'Internal: writes a JSON value and everything in it as canonical JSON.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_json(document text)
@@ -2908,7 +2913,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_json IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_json(text) IS
 'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
@@ -2959,7 +2964,7 @@ RETURN value LIKE '______________7%'
   AND pg_catalog.strpos('89ab', pg_catalog.substr(value, 20, 1)) > 0
   AND @extschema@.idempotency_is_uuid(value);
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7 IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7(text) IS
 'Internal: whether a header is a bare UUIDv7, which is a key in every format.';
 
 -- Reads the value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose
@@ -3033,7 +3038,7 @@ LANGUAGE sql IMMUTABLE
 RETURN value IN ('undefined', 'null', 'None', 'NaN', '[object Object]',
   '"undefined"', '"null"', '"None"', '"NaN"', '"[object Object]"');
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_placeholder IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_placeholder(text) IS
 'Internal: whether a header is the text that a missing variable turns into.';
 
 -- Rows of format 5 and earlier can have a placeholder as their key, which stays valid for as long
@@ -3051,7 +3056,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_stored IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_stored(uuid, uuid) IS
 'Internal: whether a key has a row that has not expired.';
 
 -- Tells whether a client may have sent the key of a step, which is a version 8 UUID, as its own
@@ -3063,7 +3068,7 @@ LANGUAGE sql IMMUTABLE
 RETURN key::text LIKE '______________8%'
   AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
 
-COMMENT ON FUNCTION @extschema@.idempotency_could_be_step IS
+COMMENT ON FUNCTION @extschema@.idempotency_could_be_step(uuid, text) IS
 'Internal: whether the client has sent this very key, and it is of the kind that steps have.';
 
 -- Makes PostgreSQL check each second whether the connection is still open, so that a killed
@@ -3077,7 +3082,7 @@ RETURN CASE
   THEN pg_catalog.set_config('client_connection_check_interval', '1s', true)
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_watch_client IS
+COMMENT ON FUNCTION @extschema@.idempotency_watch_client() IS
 'Internal: has PostgreSQL watch the connection, so a killed application frees its key in a second.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_as_text(
@@ -3098,7 +3103,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_as_text IS
+COMMENT ON FUNCTION @extschema@.idempotency_as_text(@extschema@.idempotency_http_response) IS
 'Internal: returns a response as text, and raises an error if it is binary.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_request(
@@ -3214,7 +3219,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_has_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_has_principal(@extschema@.idempotency_id_from_reader) IS
 'Internal: whether the foreign keys of the table of keys accept a principal.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_find_request(
@@ -3328,7 +3333,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_end_text IS
+COMMENT ON FUNCTION @extschema@.idempotency_end_text(
+  uuid, text, integer, text, boolean, uuid, text, jsonb) IS
 'Internal: ends a request for idempotency_end_request and idempotency_end_with_headers.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_request(
@@ -3482,7 +3488,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_delete_expired IS
+COMMENT ON FUNCTION @extschema@.idempotency_delete_expired(integer) IS
 'Internal: deletes one batch of expired keys with the privileges of the owner of the table.';
 
 CREATE OR REPLACE PROCEDURE @extschema@.idempotency_cleanup(batch_size integer DEFAULT NULL)
@@ -3537,7 +3543,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_form_key IS
+COMMENT ON FUNCTION @extschema@.idempotency_form_key(jsonb) IS
 'Internal: the values of the hidden field of a form as one key.';
 
 -- This domain keeps roles other than idempotency_app from using idempotency_add_own_principal, even
@@ -3587,7 +3593,8 @@ EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_add_own_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_add_own_principal(
+  @extschema@.idempotency_id_from_app) IS
 'Internal: inserts a principal into our own table, with the privileges of its owner.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(
@@ -3614,7 +3621,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_claim_over_draft IS
+COMMENT ON FUNCTION @extschema@.idempotency_claim_over_draft(
+  uuid, uuid, text, bytea, interval, uuid) IS
 'Internal: claims the key of a form after the outcome reuse, if its row is a draft.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_after(
@@ -3663,7 +3671,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_next_after IS
+COMMENT ON FUNCTION @extschema@.idempotency_next_after(
+  @extschema@.idempotency_claim_result, jsonb, json, uuid) IS
 'Internal: the next step of a request whose key was not started.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_open(request jsonb, previous json DEFAULT NULL)
@@ -3951,7 +3960,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_passed_on IS
+COMMENT ON FUNCTION @extschema@.idempotency_passed_on(jsonb, uuid, boolean, boolean, text, uuid) IS
 'Internal: the members that only some claims pass on to idempotency_close.';
 -- Own commits in PL/pgSQL: idempotency_mark, and the functions through which idempotency_open and
 -- idempotency_close call the shared rules in sql/requests/own_commits.sql.
@@ -4098,7 +4107,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_set_mark IS
+COMMENT ON FUNCTION @extschema@.idempotency_set_mark(uuid, uuid, uuid, boolean) IS
 'Internal: the part of idempotency_mark that needs the privileges of the owner.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_takeover_seconds()
@@ -4111,7 +4120,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_takeover_seconds IS
+COMMENT ON FUNCTION @extschema@.idempotency_takeover_seconds() IS
 'Internal: the setting takeover_after in whole seconds.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_unmark_lost_claim(principal uuid, id uuid, attempt uuid)
@@ -4130,7 +4139,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_unmark_lost_claim IS
+COMMENT ON FUNCTION @extschema@.idempotency_unmark_lost_claim(uuid, uuid, uuid) IS
 'Internal: takes back the mark of an earlier idempotency_open with mark_first and this attempt, '
 'whose reply was lost, so that the attempt can claim the key again.';
 
@@ -4150,7 +4159,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_attempt_of IS
+COMMENT ON FUNCTION @extschema@.idempotency_attempt_of(jsonb) IS
 'Internal: the member attempt of a request, or null.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_after_attempt(
@@ -4169,7 +4178,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_after_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_after_attempt(text, integer, text) IS
 'Internal: the next step of a request that has met an attempt which has written and ended.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_during_attempt(began timestamptz, request jsonb)
@@ -4197,7 +4206,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_during_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_during_attempt(timestamptz, jsonb) IS
 'Internal: the next step of a request that has met an attempt which is still running.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_close_attempt(
@@ -4286,7 +4295,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_close_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_close_attempt(
+  jsonb, jsonb, integer, jsonb, text, bytea) IS
 'Internal: ends an attempt with own commits, with the arguments that idempotency_close has read.';
 -- The parts that idempotency_open and idempotency_close share: the checks of their arguments, and
 -- their result. docs/protocol.md describes both functions.
@@ -4329,7 +4339,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_members IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_members(text, jsonb, jsonb) IS
 'Internal: refuses an argument that is not an object of known members.';
 
 -- The next two functions always raise. They return text, so that they can stand in an expression.
@@ -4344,7 +4354,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_refuse_member IS
+COMMENT ON FUNCTION @extschema@.idempotency_refuse_member(text, text, text) IS
 'Internal: raises the error for a member of a JSON argument that has a wrong value.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_miss_member(argument text, name text)
@@ -4358,7 +4368,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_miss_member IS
+COMMENT ON FUNCTION @extschema@.idempotency_miss_member(text, text) IS
 'Internal: raises the error for a member that a JSON argument lacks.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text)
@@ -4373,7 +4383,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_fingerprint_of IS
+COMMENT ON FUNCTION @extschema@.idempotency_fingerprint_of(text, text) IS
 'Internal: reads a fingerprint from 64 hexadecimal digits.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_response(
@@ -4387,7 +4397,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_with_response IS
+COMMENT ON FUNCTION @extschema@.idempotency_with_response(
+  text, @extschema@.idempotency_http_response) IS
 'Internal: makes the result of idempotency_open or idempotency_close from a step and a response.';
 -- The reports on the keys. A role can be allowed to call them without being allowed to read the
 -- table idempotency_keys.
@@ -4446,7 +4457,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_keys_to_read IS
+COMMENT ON FUNCTION @extschema@.idempotency_keys_to_read(boolean) IS
 'Internal: the table of keys, if it is ours and no policy hides the keys that a report needs.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_lookup(
@@ -4591,7 +4602,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_problem IS
+COMMENT ON FUNCTION @extschema@.idempotency_problem(text, text, text, text) IS
 'Internal: the response for an error of pg_idempotency (RFC 9457).';
 
 -- This function uses PL/pgSQL, because with LANGUAGE sql PostgreSQL would plan it in each request.
@@ -4628,7 +4639,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_headers IS
+COMMENT ON FUNCTION @extschema@.idempotency_headers(integer, jsonb, uuid, text, boolean) IS
 'Internal: the headers that the first response and its replays have in common.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore(
@@ -4673,7 +4684,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_restore IS
+COMMENT ON FUNCTION @extschema@.idempotency_restore(
+  @extschema@.idempotency_claim_result, text, boolean) IS
 'Internal: a stored response as a replay or as first sent, or null for a one-time secret.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_first_response(
@@ -4693,7 +4705,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_first_response IS
+COMMENT ON FUNCTION @extschema@.idempotency_first_response(
+  @extschema@.idempotency_claim_result, text) IS
 'Internal: a stored response as first sent, or only our headers for a one-time secret.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_response(
@@ -4717,7 +4730,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_response IS
+COMMENT ON FUNCTION @extschema@.idempotency_response(
+  @extschema@.idempotency_claim_result, text, text) IS
 'Internal: the response to a request whose key was not started.';
 -- Finds out whether a handler has written anything.
 
@@ -4756,7 +4770,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
+COMMENT ON FUNCTION @extschema@.idempotency_may_have_written(regclass) IS
 'Internal: false if this transaction has surely kept no write outside of the table of keys, so '
 'that its page need not be stored.';
 -- Adds the principal of a request, which is the owner of its key.
@@ -4800,7 +4814,7 @@ WHEN insufficient_privilege OR integrity_constraint_violation THEN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_add_principal(uuid) IS
 'Internal: inserts a principal with the privileges of its caller, or returns false if it cannot.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_own_principals()
@@ -4831,7 +4845,7 @@ AS $$
     WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
+COMMENT ON FUNCTION @extschema@.idempotency_own_principals() IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
 -- The body is standard SQL (RETURN) and not a string, so PostgreSQL resolves the functions in it
@@ -4846,7 +4860,7 @@ RETURN (
   AND NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
 ) IS TRUE;
 
-COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner IS
+COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner() IS
 'Internal: whether idempotency_open adds a principal with the privileges of the owner of that '
 'table, as it does for idempotency_app in our own table.';
 -- Handles rows of idempotency_keys that are not simply the response to one request. Such a row has
@@ -4907,7 +4921,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind(regclass, uuid, uuid, text, boolean) IS
 'Internal: whether a client''s key has hit the row of a step, or a step that of a client''s key, '
 'which can happen because a client can compute the key of a step.';
 
@@ -4948,7 +4962,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
+COMMENT ON FUNCTION @extschema@.idempotency_take_draft(regclass, uuid, uuid, bytea) IS
 'Internal: deletes a draft with this key and another fingerprint, and returns that draft.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_end_form(
@@ -4985,7 +4999,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
+COMMENT ON FUNCTION @extschema@.idempotency_end_form(
+  regclass, uuid, uuid, integer, boolean, boolean, text) IS
 'Internal: makes the row of a successful form a draft, or brings back the draft that it replaced.';
 -- Manages the keys of handlers that keep their own commits. docs/protocol.md has the rules.
 --
@@ -5073,7 +5088,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt(
+  regclass, uuid, uuid, bytea, uuid, integer) IS
 'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
 'key if that attempt has committed nothing and a retry can take over.';
 
@@ -5104,7 +5120,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
+COMMENT ON FUNCTION @extschema@.idempotency_pace_retry(timestamptz, interval, integer) IS
 'Internal: says whether a retry may wait for a running attempt, and when its client should come '
 'back.';
 
@@ -5125,7 +5141,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_age_of_slow_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_age_of_slow_attempt(timestamptz) IS
 'Internal: the age of an attempt in milliseconds, or null if no retry should wait for it any more.';
 -- Handles an attempt whose mark was lost. A crash can lose an asynchronous commit, and a failover
 -- can lose any commit that the standby had not received. If a library has seen the mark of its
@@ -5185,7 +5201,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_insert_unknown IS
+COMMENT ON FUNCTION @extschema@.idempotency_insert_unknown(regclass, jsonb) IS
 'Internal: stores an unknown outcome for an attempt whose committed mark is gone.';
 -- Decides whether all writes of a transaction went to the tables in the setting bookkeeping_tables.
 -- Such a transaction counts as a read, so idempotency_mark does not mark its key. The extension and
@@ -5254,7 +5270,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
+COMMENT ON FUNCTION @extschema@.idempotency_wrote_only(text, name[]) IS
 'Internal: whether this transaction has written to some of these tables, and to nothing else.';
 -- Stores and replays the cookies that a route names in replay_cookies. The cookies are kept in the
 -- member "cookies" of the stored response, and not among its headers, so only a library that passes
@@ -5292,7 +5308,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_store_cookies IS
+COMMENT ON FUNCTION @extschema@.idempotency_store_cookies(regclass, uuid, uuid, json, jsonb) IS
 'Internal: adds the named cookies to the response that idempotency_close has just stored.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_with_cookies(
@@ -5308,7 +5324,7 @@ AS $$
   END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
+COMMENT ON FUNCTION @extschema@.idempotency_with_cookies(json, integer, jsonb) IS
 'Internal: the headers of a replay, with the cookies of its stored response.';
 -- Checks deferred constraints at the point where a handler would have committed. Releasing a
 -- savepoint does not check them, and SET CONSTRAINTS ALL cannot be taken back, so we check the
@@ -5443,7 +5459,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON PROCEDURE @extschema@.idempotency_check_by_name IS
+COMMENT ON PROCEDURE @extschema@.idempotency_check_by_name(boolean) IS
 'Internal: sets the constraints of the written tables to IMMEDIATE, and back.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_statement(every boolean DEFAULT false)
@@ -5490,7 +5506,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_statement(boolean) IS
 'Returns a statement that does the work of `idempotency_check_deferred`, and that every role may '
 'run. A library fetches the statement once, and sends it where a handler would have committed. '
 'Example: SELECT idempotency_check_statement();';
@@ -5517,7 +5533,7 @@ EXCEPTION
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
+COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted(regclass, uuid) IS
 'Internal: whether the table of keys would refuse a key of this principal.';
 
 -- Raises an error if a retry could run the handler again after the handler has deleted its own
@@ -5565,7 +5581,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
+COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry(regnamespace, uuid, jsonb) IS
 'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
 'get a 401.';
 -- Lets a client follow a 307 or 308 with its key. With own commits, a redirect after a mark is
@@ -5585,7 +5601,7 @@ AS $$
     AS numbers (digits, step)
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_key_in_chain IS
+COMMENT ON FUNCTION @extschema@.idempotency_key_in_chain(uuid, integer) IS
 'Internal: the key after or before this one, in a chain of redirects.';
 
 -- Returns the key for a request that has met a row with another fingerprint, or null if that row is
@@ -5630,7 +5646,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_follow_redirects IS
+COMMENT ON FUNCTION @extschema@.idempotency_follow_redirects(regclass, uuid, uuid, text, bytea) IS
 'Internal: the key of a request that has followed a stored 307 or 308, or null.';
 
 -- A retry finds its row only through the redirects before it, so they must not expire earlier.
@@ -5664,7 +5680,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects IS
+COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects(regclass, uuid, uuid) IS
 'Internal: keeps the redirects that lead to a key for as long as that key.';
 -- Ends an attempt with own commits. This decides whether a write can be repeated, so it is done in
 -- three parts: idempotency_find_key reads, idempotency_decide_end decides without touching a table,
@@ -5718,7 +5734,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_find_key IS
+COMMENT ON FUNCTION @extschema@.idempotency_find_key(regclass, jsonb) IS
 'Internal: what has become of a key that no longer belongs to its attempt.';
 
 -- key_state is marked or unmarked if the attempt still holds its key, and otherwise a result of
@@ -5845,7 +5861,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_decide_end IS
+COMMENT ON FUNCTION @extschema@.idempotency_decide_end(text, jsonb, jsonb, text, boolean) IS
 'Internal: decides what becomes of the key and the response of an attempt, and changes nothing.';
 
 -- Records the status of an attempt that has ended without a stored response. change is one of the
@@ -5885,7 +5901,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_keep_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_keep_attempt(regclass, jsonb, integer, text) IS
 'Internal: records the status of an attempt that has ended without a stored response.';
 
 -- Carries out a result of idempotency_decide_end, and returns its reply.
@@ -5947,7 +5963,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_apply_end IS
+COMMENT ON FUNCTION @extschema@.idempotency_apply_end(regclass, jsonb, jsonb, record) IS
 'Internal: carries out the decision about the end of an attempt.';
 
 -- The caller has locked the row of the attempt, and has_mark is null if there is no such row. Keep
@@ -5968,7 +5984,8 @@ RETURN CASE
     claim, response, kind, can_be_stored))
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_end_attempt(
+  regclass, jsonb, jsonb, text, boolean, boolean) IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
 -- What handle_once in C++, Go and Java calls before and after its callback: the two statements of
 -- docs/messages.md, under the principal of messages, which the first message adds.
@@ -5993,7 +6010,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_switch_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_switch_principal(uuid) IS
 'Internal: sets the principal for row-level security until idempotency_restore_principal.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_restore_principal(result text)
@@ -6009,7 +6026,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_restore_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_restore_principal(text) IS
 'Internal: undoes idempotency_switch_principal.';
 
 -- The service's role may not read the table principals, but a stored key proves that its principal
@@ -6030,7 +6047,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_has_keys IS
+COMMENT ON FUNCTION @extschema@.idempotency_has_keys(regnamespace, uuid) IS
 'Internal: true only if a principal has a stored key.';
 
 -- Only idempotency_open can add a principal for the service's role, so we open a request with a
@@ -6097,7 +6114,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_add_message_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_add_message_principal(regnamespace, uuid) IS
 'Internal: adds the principal of messages if it is missing, or raises an error that names it.';
 
 -- The next two bodies are standard SQL (RETURN), so PostgreSQL resolves their names at creation,
@@ -6123,7 +6140,7 @@ RETURN @extschema@.idempotency_restore_principal(pg_catalog.row_to_json(
     key, consumer, payload_sha256, ttl)
   ) ->> text 'outcome');
 
-COMMENT ON FUNCTION @extschema@.idempotency_begin_message IS
+COMMENT ON FUNCTION @extschema@.idempotency_begin_message(uuid, text, bytea, interval) IS
 'Internal: claims the key of a message, and returns the outcome of idempotency_begin.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_complete_message(key uuid)
@@ -6135,7 +6152,7 @@ RETURN @extschema@.idempotency_restore_principal(
       @extschema@.idempotency_key(VARIADIC ARRAY['messages'])),
     key, 204)::text);
 
-COMMENT ON FUNCTION @extschema@.idempotency_complete_message IS
+COMMENT ON FUNCTION @extschema@.idempotency_complete_message(uuid) IS
 'Internal: completes the key of a message, and returns null.';
 -- Erases what the table of keys holds about one person. Both installations have these functions.
 --
@@ -6182,7 +6199,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
+COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest(regnamespace, text, text[]) IS
 'Internal: the keys under which these headers of a guest can be stored.';
 
 -- Deletes keys, but skips the rows of a request that may still be running, because those rows stop
@@ -6349,7 +6366,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_erase_keys IS
+COMMENT ON FUNCTION @extschema@.idempotency_erase_keys(regnamespace, uuid, uuid[]) IS
 'Internal: deletes the keys of these requests and of their steps, or all keys of the principal if '
 'requests is null.';
 
@@ -6468,7 +6485,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_erase IS
+COMMENT ON FUNCTION @extschema@.idempotency_erase(text, text[], boolean, text[]) IS
 'Deletes a user''s stored responses, both in `tenants` and without a tenant, so their retries '
 'run again. For a guest, pass the `keys` that it sent. Returns a row per tenant. Requests that '
 'may be running are counted in `kept`, so erase them later. '
@@ -6509,7 +6526,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_release IS
+COMMENT ON FUNCTION @extschema@.idempotency_release(uuid, uuid) IS
 'Frees a key whose outcome is unknown. Its retry then runs the handler again, so undo the first '
 'request''s writes beforehand. Returns false for any other key. '
 'Example: SELECT idempotency_release(principal_id, stored_key) '
@@ -6578,7 +6595,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_stored_form IS
+COMMENT ON FUNCTION @extschema@.idempotency_stored_form(integer, jsonb, jsonb) IS
 'Internal: checks the response that an operator has given to idempotency_resolve.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_resolve(
@@ -6643,7 +6660,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_resolve IS
+COMMENT ON FUNCTION @extschema@.idempotency_resolve(uuid, uuid, integer, jsonb, jsonb, uuid) IS
 'Stores a response for a key whose outcome is unknown, so that its retries get that response. '
 'Raises 55000 for any other key. For a body that is not JSON, pass a JSON string, and its '
 '`Content-Type` in `headers`. Example: SELECT idempotency_resolve(principal_id, stored_key, 204) '
@@ -6672,7 +6689,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_lock_case IS
+COMMENT ON FUNCTION @extschema@.idempotency_lock_case(uuid, uuid, timestamptz) IS
 'Internal: locks a key, and says whether it is the open case that began at this time.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_release_case(
@@ -6685,7 +6702,7 @@ RETURN CASE
   ELSE false
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_release_case IS
+COMMENT ON FUNCTION @extschema@.idempotency_release_case(uuid, uuid, timestamptz) IS
 'Calls `idempotency_release` if the key is still the open case with this `created_at`, and returns '
 'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
 
@@ -6702,7 +6719,8 @@ RETURN CASE
   ELSE false
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_resolve_case IS
+COMMENT ON FUNCTION @extschema@.idempotency_resolve_case(
+  uuid, uuid, timestamptz, integer, jsonb, jsonb, uuid) IS
 'Calls `idempotency_resolve` if the key is still the open case with this `created_at`, and returns '
 'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
 
@@ -6753,7 +6771,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_reopen_case IS
+COMMENT ON FUNCTION @extschema@.idempotency_reopen_case(uuid, uuid, timestamptz) IS
 'Takes back a wrong resolve, so that you can settle the case again. Returns false for a key that '
 'no operator has resolved. Example: see client/docs/production.md.';
 -- idempotency_stats() reports the number and the size of the keys. Both installations have it.
@@ -7086,18 +7104,18 @@ COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
 'over two seconds, the function warns, and leaves null what it does not know. '
 'Example: SELECT keys, expired FROM idempotency_stats();';
 
-COMMENT ON FUNCTION @extschema@.idempotency_lookup IS
+COMMENT ON FUNCTION @extschema@.idempotency_lookup(text, text, text, boolean) IS
 'Finds a request by the id of its user and its key as the client sent it, under every '
 '`key_format`. Returns one row, whose `outcome` is `completed`, `in_progress`, `unknown`, '
 '`settled` or `not_found`. Its caller needs no privilege on the table. '
 'Example: SELECT outcome, status FROM idempotency_lookup(''4711'', ''order-1'');';
 
-COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
+COMMENT ON FUNCTION @extschema@.idempotency_open_cases() IS
 'Counts the keys whose outcome is unknown, and says how old the oldest is and when the first '
 'expires. Reads the whole table, on which its caller needs no privilege. '
 'Example: SELECT cases, oldest_age FROM idempotency_open_cases();';
 
-COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
+COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets(integer) IS
 'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
 'secret. It reads ten responses per action among the latest `sample` keys with a body or a token, '
 'and at most 1,000. Above 64 MB, it searches only random pages of the table and the keys that '
@@ -7148,9 +7166,9 @@ BEGIN
 END
 $$;
 $portable$;
--- Lists the objects of the SQL-only installations of the formats 1 and 2. Later installations list
--- their own objects in the function idempotency_objects, so this file never grows. Each name below
--- lacks its prefix idempotency_.
+-- Lists the objects of the first two SQL-only installations, which wrote the formats 1 and 2. Later
+-- ones list their own objects in the function idempotency_objects, so this file never grows. Each
+-- name below lacks its prefix idempotency_.
 --
 -- The result goes into the setting idempotency_migrate.released, with a line for each object of the
 -- version that is installed.
@@ -7541,12 +7559,25 @@ $$;
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
+  our_version text := current_setting('idempotency_migrate.version');
   version text;
   newest text;
 BEGIN
   IF current_setting('idempotency_migrate.wanted') <> 'extension' THEN
     RETURN;
   END IF;
+
+  SELECT installed_version, default_version INTO version, newest
+  FROM pg_available_extensions
+  WHERE name = 'pg_idempotency';
+  IF string_to_array(newest, '.')::integer[] < string_to_array(our_version, '.')::integer[] THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the extension pg_idempotency on this server is too old',
+      DETAIL = format('Its files have version %s.', newest),
+      HINT = format('Install the files of version %s on the server (see docs/upgrading.md). '
+        'Then run this again.', our_version);
+  END IF;
+
   IF current_setting('idempotency_migrate.replace')::boolean THEN
     BEGIN
       EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
@@ -7562,9 +7593,6 @@ BEGIN
     RETURN;
   END IF;
 
-  SELECT installed_version, default_version INTO version, newest
-  FROM pg_available_extensions
-  WHERE name = 'pg_idempotency';
   IF version <> newest THEN
     BEGIN
       ALTER EXTENSION pg_idempotency UPDATE;
@@ -7793,11 +7821,6 @@ DECLARE
   replaced text;
   added text;
 BEGIN
-  IF to_regprocedure(home || '.idempotency_install()') IS NULL THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'the files of pg_idempotency on the server are older than migrate',
-      HINT = 'Install the new files on the server first.';
-  END IF;
   IF current_setting('idempotency_migrate.replace')::boolean THEN
     replaced := 'replaced the functions with those of the ' ||
       CASE current_setting('idempotency_migrate.wanted')

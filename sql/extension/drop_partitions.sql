@@ -71,6 +71,6 @@ EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_drop_partitions IS
+COMMENT ON FUNCTION @extschema@.idempotency_drop_partitions(regclass, integer) IS
 'Internal: drops up to 50 empty partitions of the past, and waits up to wait_ms for running '
 'requests if four have piled up since it last waited.';

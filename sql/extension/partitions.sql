@@ -163,5 +163,5 @@ WHEN check_violation THEN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_maintain_partition IS
+COMMENT ON FUNCTION @extschema@.idempotency_maintain_partition(regclass, timestamptz, uuid) IS
 'Internal: adds or empties the next partition after the one that ends with the key reached.';

@@ -121,18 +121,18 @@ COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
 'over two seconds, the function warns, and leaves null what it does not know. '
 'Example: SELECT keys, expired FROM idempotency_stats();';
 
-COMMENT ON FUNCTION @extschema@.idempotency_lookup IS
+COMMENT ON FUNCTION @extschema@.idempotency_lookup(text, text, text, boolean) IS
 'Finds a request by the id of its user and its key as the client sent it, under every '
 '`key_format`. Returns one row, whose `outcome` is `completed`, `in_progress`, `unknown`, '
 '`settled` or `not_found`. Its caller needs no privilege on the table. '
 'Example: SELECT outcome, status FROM idempotency_lookup(''4711'', ''order-1'');';
 
-COMMENT ON FUNCTION @extschema@.idempotency_open_cases IS
+COMMENT ON FUNCTION @extschema@.idempotency_open_cases() IS
 'Counts the keys whose outcome is unknown, and says how old the oldest is and when the first '
 'expires. Reads the whole table, on which its caller needs no privilege. '
 'Example: SELECT cases, oldest_age FROM idempotency_open_cases();';
 
-COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets IS
+COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets(integer) IS
 'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
 'secret. It reads ten responses per action among the latest `sample` keys with a body or a token, '
 'and at most 1,000. Above 64 MB, it searches only random pages of the table and the keys that '

@@ -81,5 +81,5 @@ AS $$
   WHERE NOT has_function_privilege(grantee, routine, 'EXECUTE')
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_grants IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_grants(regnamespace) IS
 'Internal: lists the privileges that idempotency_app, idempotency_worker and pg_monitor lack.';

@@ -54,7 +54,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install IS
+COMMENT ON FUNCTION @extschema@.idempotency_install() IS
 'Creates the tables in the functions'' schema, and the roles `idempotency_app` and '
 '`idempotency_worker` with their privileges. You can run it again, because it adds only what is '
 'missing. Returns a row per change. Example: SELECT idempotency_install();';

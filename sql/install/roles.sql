@@ -26,5 +26,5 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_roles IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_roles() IS
 'Internal: creates the roles that are missing.';

@@ -20,7 +20,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_revoke IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_revoke(regclass) IS
 'Internal: revokes TRIGGER and REFERENCES on a new table from all roles but its owner.';
 
 CREATE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
@@ -146,5 +146,5 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_tables IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_tables(regnamespace) IS
 'Internal: creates the tables that are missing.';

@@ -118,7 +118,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_warnings IS
+COMMENT ON FUNCTION @extschema@.idempotency_install_warnings(regnamespace) IS
 'Internal: warns if Citus needs its migration, if another role owns the schema of a superuser''s '
 'tables, if new users cannot be added, or if default privileges have opened the tables or the '
 'cleanup to other roles.';

@@ -1,6 +1,6 @@
--- Lists the objects of the SQL-only installations of the formats 1 and 2. Later installations list
--- their own objects in the function idempotency_objects, so this file never grows. Each name below
--- lacks its prefix idempotency_.
+-- Lists the objects of the first two SQL-only installations, which wrote the formats 1 and 2. Later
+-- ones list their own objects in the function idempotency_objects, so this file never grows. Each
+-- name below lacks its prefix idempotency_.
 --
 -- The result goes into the setting idempotency_migrate.released, with a line for each object of the
 -- version that is installed.

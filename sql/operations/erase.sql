@@ -43,7 +43,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest IS
+COMMENT ON FUNCTION @extschema@.idempotency_keys_of_guest(regnamespace, text, text[]) IS
 'Internal: the keys under which these headers of a guest can be stored.';
 
 -- Deletes keys, but skips the rows of a request that may still be running, because those rows stop
@@ -210,7 +210,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_erase_keys IS
+COMMENT ON FUNCTION @extschema@.idempotency_erase_keys(regnamespace, uuid, uuid[]) IS
 'Internal: deletes the keys of these requests and of their steps, or all keys of the principal if '
 'requests is null.';
 
@@ -329,7 +329,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_erase IS
+COMMENT ON FUNCTION @extschema@.idempotency_erase(text, text[], boolean, text[]) IS
 'Deletes a user''s stored responses, both in `tenants` and without a tenant, so their retries '
 'run again. For a guest, pass the `keys` that it sent. Returns a row per tenant. Requests that '
 'may be running are counted in `kept`, so erase them later. '

@@ -141,7 +141,7 @@ BEGIN
     outcome := 'in_progress';
     meaning := 'The request did not finish, and we saw no write. A retry runs it again.';
   END IF;
-  IF found.expires_at <= clock_timestamp() AND found.response_status <> 100 THEN
+  IF found.expires_at <= clock_timestamp() AND found.response_status <> @STATUS_UNMARKED@ THEN
     meaning := 'The key has expired, so a retry would run the request again. Check your data, and '
       'do not let the client retry.';
   END IF;
@@ -160,5 +160,6 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_read_request IS
+COMMENT ON FUNCTION @extschema@.idempotency_read_request(
+  regclass, timestamptz, text, text, text, boolean) IS
 'Internal: the part of idempotency_lookup that both installations share.';

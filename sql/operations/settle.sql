@@ -34,7 +34,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_release IS
+COMMENT ON FUNCTION @extschema@.idempotency_release(uuid, uuid) IS
 'Frees a key whose outcome is unknown. Its retry then runs the handler again, so undo the first '
 'request''s writes beforehand. Returns false for any other key. '
 'Example: SELECT idempotency_release(principal_id, stored_key) '
@@ -103,7 +103,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_stored_form IS
+COMMENT ON FUNCTION @extschema@.idempotency_stored_form(integer, jsonb, jsonb) IS
 'Internal: checks the response that an operator has given to idempotency_resolve.';
 
 CREATE FUNCTION @extschema@.idempotency_resolve(
@@ -168,7 +168,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_resolve IS
+COMMENT ON FUNCTION @extschema@.idempotency_resolve(uuid, uuid, integer, jsonb, jsonb, uuid) IS
 'Stores a response for a key whose outcome is unknown, so that its retries get that response. '
 'Raises 55000 for any other key. For a body that is not JSON, pass a JSON string, and its '
 '`Content-Type` in `headers`. Example: SELECT idempotency_resolve(principal_id, stored_key, 204) '
@@ -197,7 +197,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_lock_case IS
+COMMENT ON FUNCTION @extschema@.idempotency_lock_case(uuid, uuid, timestamptz) IS
 'Internal: locks a key, and says whether it is the open case that began at this time.';
 
 CREATE FUNCTION @extschema@.idempotency_release_case(
@@ -210,7 +210,7 @@ RETURN CASE
   ELSE false
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_release_case IS
+COMMENT ON FUNCTION @extschema@.idempotency_release_case(uuid, uuid, timestamptz) IS
 'Calls `idempotency_release` if the key is still the open case with this `created_at`, and returns '
 'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
 
@@ -227,7 +227,8 @@ RETURN CASE
   ELSE false
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_resolve_case IS
+COMMENT ON FUNCTION @extschema@.idempotency_resolve_case(
+  uuid, uuid, timestamptz, integer, jsonb, jsonb, uuid) IS
 'Calls `idempotency_resolve` if the key is still the open case with this `created_at`, and returns '
 'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
 
@@ -278,6 +279,6 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_reopen_case IS
+COMMENT ON FUNCTION @extschema@.idempotency_reopen_case(uuid, uuid, timestamptz) IS
 'Takes back a wrong resolve, so that you can settle the case again. Returns false for a key that '
 'no operator has resolved. Example: see client/docs/production.md.';

@@ -205,7 +205,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_search_secrets IS
+COMMENT ON FUNCTION @extschema@.idempotency_search_secrets(regclass, integer) IS
 'Internal: the part of idempotency_stored_secrets that both installations share.';
 
 CREATE FUNCTION @extschema@.idempotency_remove_secrets(action text)
@@ -416,7 +416,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_remove_secrets IS
+COMMENT ON FUNCTION @extschema@.idempotency_remove_secrets(text) IS
 'Removes the stored responses of an action, as it is stored or as `idempotency_stored_secrets` '
 'prints it, and the tokens in its paths. The keys stay used. Returns how many it has changed, and '
 'warns if it has skipped any or found none. Example: see docs/packages.md.';

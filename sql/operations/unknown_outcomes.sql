@@ -36,7 +36,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_state_of_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_state_of_attempt(
+  integer, jsonb, timestamptz, timestamptz) IS
 'Internal: whether an attempt is running, has left its key free, has finished, or is unknown.';
 
 CREATE FUNCTION @extschema@.idempotency_unknown_outcomes()
@@ -82,7 +83,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes IS
+COMMENT ON FUNCTION @extschema@.idempotency_unknown_outcomes() IS
 'Lists the keys whose handler committed a write and then failed or went silent, so their retries '
 'get `outcome_unknown`. `first_status` is null if there was no response. Reads the whole table. '
 'Example: SELECT key, action FROM idempotency_unknown_outcomes();';
@@ -94,7 +95,7 @@ RETURN pg_catalog.timezone('UTC', pg_catalog.timezone('UTC', pg_catalog.clock_ti
   OPERATOR(pg_catalog.-)
   @extschema@.idempotency_setting('takeover_after'::pg_catalog.text)::pg_catalog.interval);
 
-COMMENT ON FUNCTION @extschema@.idempotency_silent_since IS
+COMMENT ON FUNCTION @extschema@.idempotency_silent_since() IS
 'Internal: an attempt that began at this time or earlier no longer counts as running.';
 
 -- idempotency_open_cases runs this function with the privileges of the table's owner. So this
@@ -120,7 +121,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_count_open_cases IS
+COMMENT ON FUNCTION @extschema@.idempotency_count_open_cases(regclass, timestamptz) IS
 'Internal: the part of idempotency_open_cases that both installations share.';
 
 -- Reads a key for an operator. Its state is null if there is no such key, settled, in_steps or
@@ -160,7 +161,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_read_key IS
+COMMENT ON FUNCTION @extschema@.idempotency_read_key(regnamespace, uuid, uuid, boolean) IS
 'Internal: reads a key and its state, for the functions that change an open case.';
 
 CREATE FUNCTION @extschema@.idempotency_prolong_cases(ttl interval)
@@ -206,6 +207,6 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases IS
+COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases(interval) IS
 'Keeps each open case for at least `ttl` from now, and returns their number. Reads the whole '
 'table. Example: SELECT idempotency_prolong_cases(''30 days'');';

@@ -54,7 +54,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_number IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_number(text) IS
 'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
 
 -- Writes a string as JSON. PostgreSQL's type text cannot hold U+0000, so idempotency_canonical_json
@@ -77,7 +77,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_string IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_string(text) IS
 'Internal: writes a string as canonical JSON.';
 
 -- Members are ordered by their UTF-16 code units: characters from U+E000 to U+FFFF come last.
@@ -101,7 +101,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_sort_key IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_sort_key(text) IS
 'Internal: a text whose bytes sort as the name of a member does in canonical JSON.';
 
 -- Each level of a recursion holds copies of its text, so a plain recursion would need depth times
@@ -180,7 +180,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_value IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_value(json, integer) IS
 'Internal: writes a JSON value and everything in it as canonical JSON.';
 
 CREATE FUNCTION @extschema@.idempotency_canonical_json(document text)
@@ -203,7 +203,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_json IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_json(text) IS
 'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint.';
 
 CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)

@@ -9,7 +9,7 @@ RETURN value LIKE '______________7%'
   AND pg_catalog.strpos('89ab', pg_catalog.substr(value, 20, 1)) > 0
   AND @extschema@.idempotency_is_uuid(value);
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7 IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuidv7(text) IS
 'Internal: whether a header is a bare UUIDv7, which is a key in every format.';
 
 -- Reads the value of a header Idempotency-Key, bare or as a quoted string (RFC 9651), whose
@@ -83,7 +83,7 @@ LANGUAGE sql IMMUTABLE
 RETURN value IN ('undefined', 'null', 'None', 'NaN', '[object Object]',
   '"undefined"', '"null"', '"None"', '"NaN"', '"[object Object]"');
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_placeholder IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_placeholder(text) IS
 'Internal: whether a header is the text that a missing variable turns into.';
 
 -- Rows of format 5 and earlier can have a placeholder as their key, which stays valid for as long
@@ -101,7 +101,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_stored IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_stored(uuid, uuid) IS
 'Internal: whether a key has a row that has not expired.';
 
 -- Tells whether a client may have sent the key of a step, which is a version 8 UUID, as its own
@@ -113,7 +113,7 @@ LANGUAGE sql IMMUTABLE
 RETURN key::text LIKE '______________8%'
   AND pg_catalog.strpos(pg_catalog.lower(given), key::text) > 0;
 
-COMMENT ON FUNCTION @extschema@.idempotency_could_be_step IS
+COMMENT ON FUNCTION @extschema@.idempotency_could_be_step(uuid, text) IS
 'Internal: whether the client has sent this very key, and it is of the kind that steps have.';
 
 -- Makes PostgreSQL check each second whether the connection is still open, so that a killed
@@ -127,7 +127,7 @@ RETURN CASE
   THEN pg_catalog.set_config('client_connection_check_interval', '1s', true)
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_watch_client IS
+COMMENT ON FUNCTION @extschema@.idempotency_watch_client() IS
 'Internal: has PostgreSQL watch the connection, so a killed application frees its key in a second.';
 
 CREATE FUNCTION @extschema@.idempotency_as_text(
@@ -148,7 +148,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_as_text IS
+COMMENT ON FUNCTION @extschema@.idempotency_as_text(@extschema@.idempotency_http_response) IS
 'Internal: returns a response as text, and raises an error if it is binary.';
 
 CREATE FUNCTION @extschema@.idempotency_begin_request(
@@ -264,7 +264,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_has_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_has_principal(@extschema@.idempotency_id_from_reader) IS
 'Internal: whether the foreign keys of the table of keys accept a principal.';
 
 CREATE FUNCTION @extschema@.idempotency_find_request(
@@ -378,7 +378,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_end_text IS
+COMMENT ON FUNCTION @extschema@.idempotency_end_text(
+  uuid, text, integer, text, boolean, uuid, text, jsonb) IS
 'Internal: ends a request for idempotency_end_request and idempotency_end_with_headers.';
 
 CREATE FUNCTION @extschema@.idempotency_end_request(

@@ -13,7 +13,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_require IS
+COMMENT ON FUNCTION @extschema@.idempotency_require(text, text) IS
 'Internal: raises an error if an argument is null.';
 
 -- A regular expression would take longer.
@@ -21,7 +21,7 @@ CREATE FUNCTION @extschema@.idempotency_is_uuid(value text) RETURNS boolean LANG
 RETURN value LIKE '________-____-____-____-____________' AND value NOT LIKE '%-%-%-%-%-%'
   AND pg_catalog.btrim(pg_catalog.convert_to(value, 'UTF8'), '0123456789abcdef-ABCDEF') = '';
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_uuid IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_uuid(text) IS
 'Internal: whether a text is a UUID in its usual form.';
 
 -- An update keeps these types, because views of the application and requests that are running use them.
@@ -58,7 +58,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_time_in IS
+COMMENT ON FUNCTION @extschema@.idempotency_time_in(uuid) IS
 'Internal: when the client made a UUIDv7, by its own clock.';
 
 -- The primary key of the table is the lock: if another transaction is using the key, the INSERT waits until that one ends.
@@ -232,7 +232,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_claim IS
+COMMENT ON FUNCTION @extschema@.idempotency_claim(
+  uuid, uuid, text, bytea, interval, timestamptz, boolean, uuid, uuid) IS
 'Internal: claims a key, or says why the request cannot have it.';
 
 CREATE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
@@ -247,7 +248,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_require_in_time IS
+COMMENT ON FUNCTION @extschema@.idempotency_require_in_time(text) IS
 'Internal: raises IK006 if a claim has found its key too old or too new.';
 
 CREATE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
@@ -277,7 +278,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_size IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_size(integer) IS
 'Internal: raises an error if a response is larger than response_limit.';
 
 -- Usually the row is that of the last claim. A search in the index would make SERIALIZABLE transactions conflict with the requests of other keys, and so would
@@ -302,7 +303,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_place IS
+COMMENT ON FUNCTION @extschema@.idempotency_place(uuid, uuid) IS
 'Internal: finds the row of a key that this transaction started.';
 
 -- A negative status says that response_body is a whole response: {"headers": {NAME: VALUE}, "body": TEXT}, or "base64" in place of "body".
@@ -342,14 +343,15 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_store IS
+COMMENT ON FUNCTION @extschema@.idempotency_store(
+  uuid, uuid, integer, jsonb, uuid, timestamptz, jsonb) IS
 'Internal: completes a key, and returns whether it did so inside of a savepoint.';
 
 -- client/core/final_status.hpp has the same list for C++. The planner puts it in the place of each call.
 CREATE FUNCTION @extschema@.idempotency_final_errors() RETURNS integer[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY[400, 403, 404, 409, 410, 412, 413, 415, 422];
 
-COMMENT ON FUNCTION @extschema@.idempotency_final_errors IS
+COMMENT ON FUNCTION @extschema@.idempotency_final_errors() IS
 'Internal: the statuses of the errors that are stored.';
 
 CREATE FUNCTION @extschema@.idempotency_complete(principal_id uuid, key uuid, response_status integer, response_body jsonb DEFAULT NULL, resource_id uuid DEFAULT NULL)
@@ -435,7 +437,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_completed IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_completed() IS
 'Internal: the trigger that refuses a COMMIT while a started key has no response.';
 
 CREATE CONSTRAINT TRIGGER idempotency_check_completed AFTER INSERT OR UPDATE ON @extschema@.idempotency_keys DEFERRABLE INITIALLY DEFERRED

@@ -39,7 +39,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_members IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_members(text, jsonb, jsonb) IS
 'Internal: refuses an argument that is not an object of known members.';
 
 -- The next two functions always raise. They return text, so that they can stand in an expression.
@@ -54,7 +54,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_refuse_member IS
+COMMENT ON FUNCTION @extschema@.idempotency_refuse_member(text, text, text) IS
 'Internal: raises the error for a member of a JSON argument that has a wrong value.';
 
 CREATE FUNCTION @extschema@.idempotency_miss_member(argument text, name text)
@@ -68,7 +68,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_miss_member IS
+COMMENT ON FUNCTION @extschema@.idempotency_miss_member(text, text) IS
 'Internal: raises the error for a member that a JSON argument lacks.';
 
 CREATE FUNCTION @extschema@.idempotency_fingerprint_of(name text, digits text)
@@ -83,7 +83,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_fingerprint_of IS
+COMMENT ON FUNCTION @extschema@.idempotency_fingerprint_of(text, text) IS
 'Internal: reads a fingerprint from 64 hexadecimal digits.';
 
 CREATE FUNCTION @extschema@.idempotency_with_response(
@@ -97,5 +97,6 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_with_response IS
+COMMENT ON FUNCTION @extschema@.idempotency_with_response(
+  text, @extschema@.idempotency_http_response) IS
 'Internal: makes the result of idempotency_open or idempotency_close from a step and a response.';

@@ -55,7 +55,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_keys_to_read IS
+COMMENT ON FUNCTION @extschema@.idempotency_keys_to_read(boolean) IS
 'Internal: the table of keys, if it is ours and no policy hides the keys that a report needs.';
 
 CREATE FUNCTION @extschema@.idempotency_lookup(

@@ -107,7 +107,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_problem IS
+COMMENT ON FUNCTION @extschema@.idempotency_problem(text, text, text, text) IS
 'Internal: the response for an error of pg_idempotency (RFC 9457).';
 
 -- This function uses PL/pgSQL, because with LANGUAGE sql PostgreSQL would plan it in each request.
@@ -144,7 +144,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_headers IS
+COMMENT ON FUNCTION @extschema@.idempotency_headers(integer, jsonb, uuid, text, boolean) IS
 'Internal: the headers that the first response and its replays have in common.';
 
 CREATE FUNCTION @extschema@.idempotency_restore(
@@ -189,7 +189,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_restore IS
+COMMENT ON FUNCTION @extschema@.idempotency_restore(
+  @extschema@.idempotency_claim_result, text, boolean) IS
 'Internal: a stored response as a replay or as first sent, or null for a one-time secret.';
 
 CREATE FUNCTION @extschema@.idempotency_first_response(
@@ -209,7 +210,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_first_response IS
+COMMENT ON FUNCTION @extschema@.idempotency_first_response(
+  @extschema@.idempotency_claim_result, text) IS
 'Internal: a stored response as first sent, or only our headers for a one-time secret.';
 
 CREATE FUNCTION @extschema@.idempotency_response(
@@ -233,5 +235,6 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_response IS
+COMMENT ON FUNCTION @extschema@.idempotency_response(
+  @extschema@.idempotency_claim_result, text, text) IS
 'Internal: the response to a request whose key was not started.';

@@ -78,7 +78,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_read_setting IS
+COMMENT ON FUNCTION @extschema@.idempotency_read_setting(text) IS
 'Internal: reads a setting from the table or the defaults, and keeps it for the session.';
 
 -- A value that this session has found valid is not read again. The planner puts this expression in the place of each call.
@@ -98,7 +98,7 @@ LANGUAGE sql STABLE PARALLEL SAFE
 RETURN (pg_catalog.current_setting('idempotency.' || name, true) = value
   AND pg_catalog.current_setting('idempotency_valid.' || name, true) = value) IS TRUE;
 
-COMMENT ON FUNCTION @extschema@.idempotency_setting_is IS
+COMMENT ON FUNCTION @extschema@.idempotency_setting_is(text, text) IS
 'Internal: whether this session has read a setting already, and it still has this value.';
 
 CREATE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

@@ -65,5 +65,5 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_wrote_only IS
+COMMENT ON FUNCTION @extschema@.idempotency_wrote_only(text, name[]) IS
 'Internal: whether this transaction has written to some of these tables, and to nothing else.';

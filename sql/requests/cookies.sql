@@ -34,7 +34,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_store_cookies IS
+COMMENT ON FUNCTION @extschema@.idempotency_store_cookies(regclass, uuid, uuid, json, jsonb) IS
 'Internal: adds the named cookies to the response that idempotency_close has just stored.';
 
 CREATE FUNCTION @extschema@.idempotency_with_cookies(
@@ -50,5 +50,5 @@ AS $$
   END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_with_cookies IS
+COMMENT ON FUNCTION @extschema@.idempotency_with_cookies(json, integer, jsonb) IS
 'Internal: the headers of a replay, with the cookies of its stored response.';

@@ -131,7 +131,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON PROCEDURE @extschema@.idempotency_check_by_name IS
+COMMENT ON PROCEDURE @extschema@.idempotency_check_by_name(boolean) IS
 'Internal: sets the constraints of the written tables to IMMEDIATE, and back.';
 
 CREATE FUNCTION @extschema@.idempotency_check_statement(every boolean DEFAULT false)
@@ -178,7 +178,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_check_statement IS
+COMMENT ON FUNCTION @extschema@.idempotency_check_statement(boolean) IS
 'Returns a statement that does the work of `idempotency_check_deferred`, and that every role may '
 'run. A library fetches the statement once, and sends it where a handler would have committed. '
 'Example: SELECT idempotency_check_statement();';

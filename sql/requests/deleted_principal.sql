@@ -21,7 +21,7 @@ EXCEPTION
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted IS
+COMMENT ON FUNCTION @extschema@.idempotency_principal_is_deleted(regclass, uuid) IS
 'Internal: whether the table of keys would refuse a key of this principal.';
 
 -- Raises an error if a retry could run the handler again after the handler has deleted its own
@@ -69,6 +69,6 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry IS
+COMMENT ON FUNCTION @extschema@.idempotency_require_no_retry(regnamespace, uuid, jsonb) IS
 'Internal: raises IK003 for a request that has deleted its principal, unless its retry is sure to '
 'get a 401.';

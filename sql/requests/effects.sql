@@ -35,6 +35,6 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_may_have_written IS
+COMMENT ON FUNCTION @extschema@.idempotency_may_have_written(regclass) IS
 'Internal: false if this transaction has surely kept no write outside of the table of keys, so '
 'that its page need not be stored.';

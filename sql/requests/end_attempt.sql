@@ -50,7 +50,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_find_key IS
+COMMENT ON FUNCTION @extschema@.idempotency_find_key(regclass, jsonb) IS
 'Internal: what has become of a key that no longer belongs to its attempt.';
 
 -- key_state is marked or unmarked if the attempt still holds its key, and otherwise a result of
@@ -177,7 +177,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_decide_end IS
+COMMENT ON FUNCTION @extschema@.idempotency_decide_end(text, jsonb, jsonb, text, boolean) IS
 'Internal: decides what becomes of the key and the response of an attempt, and changes nothing.';
 
 -- Records the status of an attempt that has ended without a stored response. change is one of the
@@ -217,7 +217,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_keep_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_keep_attempt(regclass, jsonb, integer, text) IS
 'Internal: records the status of an attempt that has ended without a stored response.';
 
 -- Carries out a result of idempotency_decide_end, and returns its reply.
@@ -279,7 +279,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_apply_end IS
+COMMENT ON FUNCTION @extschema@.idempotency_apply_end(regclass, jsonb, jsonb, record) IS
 'Internal: carries out the decision about the end of an attempt.';
 
 -- The caller has locked the row of the attempt, and has_mark is null if there is no such row. Keep
@@ -300,5 +300,6 @@ RETURN CASE
     claim, response, kind, can_be_stored))
 END;
 
-COMMENT ON FUNCTION @extschema@.idempotency_end_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_end_attempt(
+  regclass, jsonb, jsonb, text, boolean, boolean) IS
 'Internal: decides what becomes of the key of an attempt with own commits.';

@@ -56,7 +56,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind(regclass, uuid, uuid, text, boolean) IS
 'Internal: whether a client''s key has hit the row of a step, or a step that of a client''s key, '
 'which can happen because a client can compute the key of a step.';
 
@@ -97,7 +97,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_take_draft IS
+COMMENT ON FUNCTION @extschema@.idempotency_take_draft(regclass, uuid, uuid, bytea) IS
 'Internal: deletes a draft with this key and another fingerprint, and returns that draft.';
 
 CREATE FUNCTION @extschema@.idempotency_end_form(
@@ -134,5 +134,6 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_end_form IS
+COMMENT ON FUNCTION @extschema@.idempotency_end_form(
+  regclass, uuid, uuid, integer, boolean, boolean, text) IS
 'Internal: makes the row of a successful form a draft, or brings back the draft that it replaced.';

@@ -56,5 +56,5 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_insert_unknown IS
+COMMENT ON FUNCTION @extschema@.idempotency_insert_unknown(regclass, jsonb) IS
 'Internal: stores an unknown outcome for an attempt whose committed mark is gone.';

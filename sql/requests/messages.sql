@@ -21,7 +21,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_switch_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_switch_principal(uuid) IS
 'Internal: sets the principal for row-level security until idempotency_restore_principal.';
 
 CREATE FUNCTION @extschema@.idempotency_restore_principal(result text)
@@ -37,7 +37,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_restore_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_restore_principal(text) IS
 'Internal: undoes idempotency_switch_principal.';
 
 -- The service's role may not read the table principals, but a stored key proves that its principal
@@ -58,7 +58,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_has_keys IS
+COMMENT ON FUNCTION @extschema@.idempotency_has_keys(regnamespace, uuid) IS
 'Internal: true only if a principal has a stored key.';
 
 -- Only idempotency_open can add a principal for the service's role, so we open a request with a
@@ -125,7 +125,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_add_message_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_add_message_principal(regnamespace, uuid) IS
 'Internal: adds the principal of messages if it is missing, or raises an error that names it.';
 
 -- The next two bodies are standard SQL (RETURN), so PostgreSQL resolves their names at creation,
@@ -151,7 +151,7 @@ RETURN @extschema@.idempotency_restore_principal(pg_catalog.row_to_json(
     key, consumer, payload_sha256, ttl)
   ) ->> text 'outcome');
 
-COMMENT ON FUNCTION @extschema@.idempotency_begin_message IS
+COMMENT ON FUNCTION @extschema@.idempotency_begin_message(uuid, text, bytea, interval) IS
 'Internal: claims the key of a message, and returns the outcome of idempotency_begin.';
 
 CREATE FUNCTION @extschema@.idempotency_complete_message(key uuid)
@@ -163,5 +163,5 @@ RETURN @extschema@.idempotency_restore_principal(
       @extschema@.idempotency_key(VARIADIC ARRAY['messages'])),
     key, 204)::text);
 
-COMMENT ON FUNCTION @extschema@.idempotency_complete_message IS
+COMMENT ON FUNCTION @extschema@.idempotency_complete_message(uuid) IS
 'Internal: completes the key of a message, and returns null.';

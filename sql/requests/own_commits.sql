@@ -84,7 +84,8 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_meet_attempt(
+  regclass, uuid, uuid, bytea, uuid, integer) IS
 'Internal: says whether the attempt of a key in progress is running or has ended, and frees the '
 'key if that attempt has committed nothing and a retry can take over.';
 
@@ -115,7 +116,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_pace_retry IS
+COMMENT ON FUNCTION @extschema@.idempotency_pace_retry(timestamptz, interval, integer) IS
 'Internal: says whether a retry may wait for a running attempt, and when its client should come '
 'back.';
 
@@ -136,5 +137,5 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_age_of_slow_attempt IS
+COMMENT ON FUNCTION @extschema@.idempotency_age_of_slow_attempt(timestamptz) IS
 'Internal: the age of an attempt in milliseconds, or null if no retry should wait for it any more.';

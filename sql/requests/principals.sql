@@ -39,7 +39,7 @@ WHEN insufficient_privilege OR integrity_constraint_violation THEN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_add_principal IS
+COMMENT ON FUNCTION @extschema@.idempotency_add_principal(uuid) IS
 'Internal: inserts a principal with the privileges of its caller, or returns false if it cannot.';
 
 CREATE FUNCTION @extschema@.idempotency_own_principals()
@@ -70,7 +70,7 @@ AS $$
     WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped)
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_own_principals IS
+COMMENT ON FUNCTION @extschema@.idempotency_own_principals() IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
 -- The body is standard SQL (RETURN) and not a string, so PostgreSQL resolves the functions in it
@@ -85,6 +85,6 @@ RETURN (
   AND NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
 ) IS TRUE;
 
-COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner IS
+COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner() IS
 'Internal: whether idempotency_open adds a principal with the privileges of the owner of that '
 'table, as it does for idempotency_app in our own table.';

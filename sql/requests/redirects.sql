@@ -15,7 +15,7 @@ AS $$
     AS numbers (digits, step)
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_key_in_chain IS
+COMMENT ON FUNCTION @extschema@.idempotency_key_in_chain(uuid, integer) IS
 'Internal: the key after or before this one, in a chain of redirects.';
 
 -- Returns the key for a request that has met a row with another fingerprint, or null if that row is
@@ -60,7 +60,7 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_follow_redirects IS
+COMMENT ON FUNCTION @extschema@.idempotency_follow_redirects(regclass, uuid, uuid, text, bytea) IS
 'Internal: the key of a request that has followed a stored 307 or 308, or null.';
 
 -- A retry finds its row only through the redirects before it, so they must not expire earlier.
@@ -94,5 +94,5 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects IS
+COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects(regclass, uuid, uuid) IS
 'Internal: keeps the redirects that lead to a key for as long as that key.';

@@ -135,6 +135,25 @@ test_that 'a switch to the extension names the dependents' \
   ends_with 1 'view public.waiting depends on' migrations/migrate extension dbname=portable_1_11
 test_nothing 'it does not suggest CASCADE' "$(grep CASCADE "$work/said")"
 
+# An application may have its own function under each of our names.
+names=$(sql portable "SELECT array_agg(DISTINCT proname) FROM pg_proc WHERE proname LIKE 'idempotency%' AND proname <> 'idempotency_check_completed'")
+for installation in extension portable; do
+  new_database "overloaded_$installation"
+  install_release "overloaded_$installation" 1.11 "$installation"
+  sql "overloaded_$installation" "DO \$\$ DECLARE name text; BEGIN
+    FOREACH name IN ARRAY '$names'::text[] LOOP EXECUTE format('CREATE FUNCTION %I(point, point) RETURNS integer RETURN 1', name); END LOOP;
+  END \$\$"
+  test_that "$installation: overloads of the application do not stop an update" update_without_migrate "overloaded_$installation" "$installation"
+done
+
+# The server still has the files of the last release.
+control=$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency.control
+new_database old_files
+install_release old_files 1.11 extension
+sed -i "s/^default_version = .*/default_version = '1.11'/" "$control"
+test_that 'setup does not call an old extension updated' ends_with 1 'Install the files of version' migrations/migrate setup old_files --no-job
+sed -i "s/^default_version = .*/default_version = '$version'/" "$control"
+
 new_database taken
 install_release taken 1.4 extension
 sql taken "CREATE FUNCTION idempotency_prolong_cases(ttl interval) RETURNS bigint RETURN 7"
