@@ -1,5 +1,4 @@
 // The table idempotency_keys: the statements for one key, and what their errors mean.
-// Called by begin, complete and request.
 #include "keys/key_table.hpp"
 
 #include <algorithm>

@@ -10,7 +10,7 @@ jobs=${JOBS:-$(nproc)}
 server=$("$pg_config" --includedir-server)
 cmake -S client -B "$build" -DCMAKE_EXPORT_COMPILE_COMMANDS=ON -DIDEMPOTENCY_TESTS=OFF >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
 # As PGXS compiles them; the server's headers count as the system's.
-extension=(-std=c++20 '-DIDEMPOTENCY_VERSION=""' -Iextension -Iclient -Iclient/include -isystem "$server")
+extension=(-std=c++20 '-DIDEMPOTENCY_VERSION=""' -Iextension -Isql -Iclient -Iclient/include -isystem "$server")
 export build server
 tidy() { # SOURCE
   local log
@@ -35,5 +35,5 @@ findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,pe
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
   --suppress=unusedStructMember:{extension/settings.cpp,extension/keys/started_keys.cpp} --suppress=passedByValue:client/src/service.cpp \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
-  -DPG_VERSION_NUM=180000 -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -I"$build/doctor" -Iextension -iclient/examples/orders client extension 2>&1)
+  -DPG_VERSION_NUM=180000 -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -I"$build/doctor" -Iextension -Isql -iclient/examples/orders client extension 2>&1)
 test_nothing cppcheck "$findings"

@@ -7,6 +7,8 @@
 #include <optional>
 #include <stdexcept>
 
+#include "statuses.h"
+
 namespace verify {
 namespace {
 
@@ -37,8 +39,8 @@ END $$)";
 /// Puts the statuses of an attempt with own commits in the place of their names in braces.
 std::string with_statuses(std::string_view sql) {
     std::string text(sql);
-    boost::replace_all(text, "{unmarked}", "100");
-    boost::replace_all(text, "{marked}", "101");
+    boost::replace_all(text, "{unmarked}", std::to_string(STATUS_UNMARKED));
+    boost::replace_all(text, "{marked}", std::to_string(STATUS_MARKED));
     return text;
 }
 

@@ -6,7 +6,7 @@ WITH {installed}, kept AS (  -- a table that outlived its extension
 )
 SELECT CASE WHEN usable THEN 'ok' ELSE 'unknown' END,
   format('%s is installed in the schema %I%s',
-    CASE WHEN portable THEN 'portable.sql' ELSE 'pg_idempotency' END, nspname,
+    CASE WHEN portable THEN 'the SQL-only installation' ELSE 'pg_idempotency' END, nspname,
     CASE WHEN NOT usable THEN ', which this role may not use' END),
   CASE WHEN NOT usable THEN format('GRANT USAGE ON SCHEMA %I TO %I;', nspname, CURRENT_USER) END
 FROM installed, has_schema_privilege(oid, 'USAGE') AS usable

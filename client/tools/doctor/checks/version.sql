@@ -27,16 +27,17 @@ WITH {installed}, version AS (
 )
 SELECT 'ok',
   format(
-    CASE WHEN portable THEN 'portable.sql and this tool are version %s'
+    CASE WHEN portable THEN 'the SQL-only installation and this tool are version %s'
       ELSE 'the SQL objects, shared library, extension files and this tool are version %s%s' END,
   sql, CASE WHEN preloaded THEN '; preloaded' END), ''
 FROM version
 UNION ALL
 SELECT problem.* FROM version AS n, number, LATERAL (VALUES
   (CASE WHEN number.sql < number.tool THEN 'warning' END,
-   format('portable.sql is %s in this database, and this tool is %s', n.sql, n.tool), {migrate_up}),
+   format('the SQL-only installation is %s in this database, and this tool is %s',
+     n.sql, n.tool), {migrate_up}),
   (CASE WHEN number.tool < number.sql THEN 'warning' END,
-   format('this tool is %s, and portable.sql is %s in this database', n.tool, n.sql),
+   format('this tool is %s, and the SQL-only installation is %s in this database', n.tool, n.sql),
    '$ sudo apt install idempotency-tools')
 ) AS problem (status, found, remedy)
 WHERE n.portable AND problem.status IS NOT NULL
