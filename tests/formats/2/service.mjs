@@ -36,7 +36,10 @@ api.post(
     });
     if (req.headers.bank === 'down') throw new Error('the bank is down');
     await step('finish', () => insert('express finish'));
-    res.status(201).type('text').send(`same key: ${reserved === key('charge')}`);
+    res
+      .status(201)
+      .type('text')
+      .send(`same key: ${reserved === key('charge')}`);
   }),
 );
 

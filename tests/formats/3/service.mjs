@@ -28,7 +28,10 @@ api.post('/image', async (req, res) => {
 });
 api.post('/form', async (req, res) => res.send(`<p>${await insert('form')}</p>`));
 api.post('/redirect', async (req, res) => {
-  res.status(303).location(`/effects/${await insert('redirect')}`).end();
+  res
+    .status(303)
+    .location(`/effects/${await insert('redirect')}`)
+    .end();
 });
 api.post('/upload', async (req, res) => {
   const id = await insert('upload');
@@ -44,7 +47,10 @@ api.post(
     });
     if (req.get('Bank') === 'down') throw new Error('the bank is down');
     await step('finish', () => insert('finish'));
-    res.status(201).type('text').send(`same key: ${reserved === key('charge')}`);
+    res
+      .status(201)
+      .type('text')
+      .send(`same key: ${reserved === key('charge')}`);
   }),
 );
 

@@ -24,14 +24,23 @@ app.post('/orders', async (req, res) => {
   res.status(201).set('Set-Cookie', `basket=${id}`).type('text').send(`order ${id}`);
 });
 app.post('/sold-out', async (req, res) => {
-  res.status(409).type('text').send(`refusal ${await insert('refusal')}`);
+  res
+    .status(409)
+    .type('text')
+    .send(`refusal ${await insert('refusal')}`);
 });
 app.post('/payments', async (req, res) => {
   if (!('unmarked' in req.query)) await current().markEffect();
   if (req.get('Bank') === 'down') {
-    res.status('temporary' in req.query ? 409 : 502).type('text').send('the bank is down');
+    res
+      .status('temporary' in req.query ? 409 : 502)
+      .type('text')
+      .send('the bank is down');
   } else {
-    res.status(201).type('text').send(`payment ${await insert('payment')}`);
+    res
+      .status(201)
+      .type('text')
+      .send(`payment ${await insert('payment')}`);
   }
 });
 

@@ -10,7 +10,10 @@ const app = express();
 app.use(express.json(), protection);
 app.post('/:name', async (req, res) => {
   await pool.query('INSERT INTO effects (name) VALUES ($1)', [req.params.name]);
-  res.status(Number(req.get('Reply'))).location('/payments').json({});
+  res
+    .status(Number(req.get('Reply')))
+    .location('/payments')
+    .json({});
 });
 
 const server = app.listen(0, '127.0.0.1', () => {
