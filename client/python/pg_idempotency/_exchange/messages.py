@@ -193,6 +193,8 @@ class Response(Generic[R_co]):
         if has_default_type and "Content-Type" in response.headers:
             del response.headers["Content-Type"]
         for name, value in self.headers.items():
+            if name.lower() == "content-type" and not value:
+                continue  # a row of format 4 can have this for a body without a type
             if name.lower() != "set-cookie":
                 response.headers[name] = value
             elif self.original is None:  # the handler's response has its cookies already

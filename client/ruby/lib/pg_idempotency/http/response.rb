@@ -168,6 +168,9 @@ class PgIdempotency
     # Applies the headers and the body of the server's reply to this response.
     def amend(reply)
       HeaderText.decode(reply.headers).each do |name, value|
+        # A row of format 4 can have this for a body without a type.
+        next if name == 'Content-Type' && value.empty?
+
         headers[name] = Compat::RACK_3 ? value : Array(value).join("\n")
       end
       reply.body ? replace(reply.body) : self
