@@ -46,6 +46,7 @@ func checkVersion(version string) error {
 		return nil
 	}
 	return fmt.Errorf("the database has pg_idempotency %s, but this package needs %d.%d or later. "+
-		`To update the database, run "pg_idempotency setup DATABASE"`,
+		`To update the database, run "pg_idempotency setup DATABASE", or in a checkout `+
+		`"migrations/migrate up DATABASE"`,
 		version, neededMajor, neededMinor)
 }

@@ -71,7 +71,7 @@ MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
 INSUFFICIENT_PRIVILEGE = "42501"
 NEEDS_UPDATE = (
     "This package needs pg_idempotency {needed} or later, but {found}. To install or update it, "
-    'run "pg_idempotency setup DATABASE". Or use this package: {how_to_install}'
+    'run "pg_idempotency setup DATABASE". This package can do that too. {how_to_install}'
 )
 MISSING = "its functions or tables are missing in this database, or are those of version 1.0"
 REDIRECT_AFTER_WRITE = (

@@ -45,7 +45,8 @@ final class Installation {
     }
     String refusal =
         "The database has pg_idempotency %s, but this package needs %s or later. To update the"
-            + " database, run \"pg_idempotency setup DATABASE\".";
+            + " database, run \"pg_idempotency setup DATABASE\", or in a checkout"
+            + " \"migrations/migrate up DATABASE\".";
     return Optional.of(refusal.formatted(version, NEEDED));
   }
 }
