@@ -88,8 +88,9 @@ func nameOf(cookie string) string {
 
 const mostRoutes = 1000 // a client can invent paths
 
-// A segment counts as an id if it has a digit or at least 20 characters.
-var idInPath = regexp.MustCompile(`/([^/]*\d[^/]*|[^/]{20,})`)
+// Only tells whether a warning is new, and is never shown. It spares segments such as v2, because
+// two routes that count as one would share a warning.
+var idInPath = regexp.MustCompile(`/(\d[^/]*|[\da-fA-F-]{16,})`)
 
 // A routeSet has the routes that a warning has named.
 type routeSet struct {

@@ -54,6 +54,16 @@ const inKeyed = (argumentOf) => (made, prefix) => (init, path) => {
 
 const inSvelteKit = (id) => inKeyed((request, prefix) => ({ request, route: { id: prefix + id } }));
 
+const shopIn = (url) => decodeURIComponent(url.split('/').at(-2));
+
+/** @param {(shop: string) => object | undefined} paramsOf the route */
+const inNext = (paramsOf) => (made) => (init, path) => {
+  const request = new Request(`http://shop.test${path}`, init);
+  return made.keyed(() => new Response())(request, {
+    params: Promise.resolve(paramsOf(shopIn(path))),
+  });
+};
+
 async function inNest({ interceptor }, prefix) {
   const app = await nestWith(
     class {
@@ -84,13 +94,19 @@ const ROUTES = {
     ['/a*b/:c'],
     '/a%2ab/%3ac',
   ],
-  'a parameter in the mount path of a router': [inRouters(express), NUMBERS, '/*/orders'],
-  'a parameter in such a path of Express 4': [inRouters(express4), NUMBERS, '/*/orders'],
+  'a parameter in the mount path of a router': [inRouters(express), SHOPS, '/:shop/orders'],
+  'a parameter in such a path of Express 4': [inRouters(express4), SHOPS, '/:shop/orders'],
   'a parameter in the mount path of an application': [
     (made, prefix) =>
       listen(express().use(`${prefix}/:shop`, express().use(made).post('/orders', ok))),
-    NUMBERS,
-    '/*/orders',
+    SHOPS,
+    '/:shop/orders',
+  ],
+  'a digit in the mount path of a router': [
+    (made, prefix) =>
+      listen(express().use(made).use(`${prefix}/v2`, express.Router().post('/orders', ok))),
+    ['/v2/orders'],
+    '/v2/orders',
   ],
   'a wildcard of Express': [inExpress('/files/*rest'), ['/files/a', '/files/b/c'], '/files/**'],
   'a wildcard of Express 4': [
@@ -116,7 +132,15 @@ const ROUTES = {
   'a route of SvelteKit': [inSvelteKit('/(app)/[shop=word]/orders'), SLUGS, '/:shop/orders'],
   'a wildcard of SvelteKit': [inSvelteKit('/files/[...rest]'), ['/files/a/b'], '/files/**'],
   'an optional parameter of SvelteKit': [inSvelteKit('/[[shop]]/orders'), NUMBERS, '/*/orders'],
-  'a handler of Next.js': [inKeyed((request) => request), NUMBERS, '/*/orders'],
+  'a handler without a framework': [inKeyed((request) => request), NUMBERS, '/*/orders'],
+  'the parameters of Next.js': [inNext((shop) => ({ shop })), SLUGS, '/:shop/orders'],
+  'a digit in a fixed route of Next.js': [inNext(() => undefined), ['/v2/orders'], '/v2/orders'],
+  'a wildcard of Next.js': [inNext((id) => ({ all: [id, 'orders'] })), NUMBERS, '/:id/orders'],
+  'the parameters of React Router': [
+    inKeyed((request) => ({ request, params: { shop: shopIn(request.url) } })),
+    SLUGS,
+    '/:shop/orders',
+  ],
 };
 
 for (const [kind, [serve, paths, name]] of Object.entries(ROUTES)) {
@@ -142,12 +166,12 @@ test('a route that has passed the request on does not give it its name', async (
   assert.deepEqual((await logged(prefix)).map(nameIn), [`POST ${prefix}/orders`]);
 });
 
-test('a refusal in front of the routes has a name without ids', async () => {
+test('a refusal in front of the routes has the name of its route', async () => {
   const prefix = newPath();
   const made = protection({ principal: () => principal });
   const request = await inExpress('/:shop/orders')(made, prefix);
-  for (const path of NUMBERS) assert.equal(await post(request, prefix + path, { key: 'a' }), '400');
-  assert.deepEqual((await logged(prefix)).map(nameIn), [`POST ${prefix}/*/orders`]);
+  for (const path of SHOPS) assert.equal(await post(request, prefix + path, { key: 'a' }), '400');
+  assert.deepEqual((await logged(prefix)).map(nameIn), [`POST ${prefix}/:shop/orders`]);
 });
 
 /** These have no template for the pages of a site. */

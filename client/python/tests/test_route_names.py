@@ -218,7 +218,7 @@ def test_router_in_a_mounted_application_of_fastapi(
     router.post(route)(lambda: {})
     inner.include_router(router, prefix="/v1")
     service.app = fastapi.FastAPI()
-    service.app.mount("/api/{team}", inner)
+    service.app.mount("/api2/{team}", inner)
     pg_idempotency.fastapi.protect(service.app, service.engine, nobody, atomic=False)
-    paths = [f"/api/{team}/v1{path}" for team, path in zip(["red", "blue"], paths)]
-    expect_name(service, paths, "/api/{team}/v1" + name, caplog)
+    paths = [f"/api2/{team}/v1{path}" for team, path in zip(["red", "blue"], paths)]
+    expect_name(service, paths, "/api2/{team}/v1" + name, caplog)

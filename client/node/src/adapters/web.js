@@ -11,7 +11,7 @@ const { RequestBody, likeExpress, requestOf } = require('../http/web_request.js'
 const { withOriginalRequest } = require('./original_request.js');
 const { replaceResponse } = require('./hono.js');
 const { watchServerOf } = require('../exchange/unprotected_writes.js');
-const { nameOf } = require('../base/route_name.js');
+const { nameOf, templateWith } = require('../base/route_name.js');
 const { isResponse, statusOf, successOf } = require('./thrown_response.js');
 const { printable, warn } = require('../base/log.js');
 const { current } = require('../transaction/transaction.js');
@@ -268,16 +268,26 @@ const templateInSvelteKit = (id) =>
 
 /**
  * Returns the route of a request in the shape of Express's req.route, such as
- * { path: '/orders/:id' }, if the framework has a template for it.
- * @param {any} first the first argument of the handler
+ * { path: '/orders/:id' }, if the framework tells its template or its parameters.
+ * @param {Request} request
+ * @param {any[]} args of the handler
  */
-function routeOf({ req, route }) {
-  if (typeof route?.id === 'string') return { path: templateInSvelteKit(route.id) };
-  if (!req?.matchedRoutes) return undefined;
-  // In Hono, middleware has the method ALL.
-  /** @type {{ method: string, path: string }[]} */
-  const routes = req.matchedRoutes.slice(req.routeIndex);
-  return { path: routes.filter(({ method }) => method !== 'ALL').map(({ path }) => path) };
+async function routeOf(request, [first, second]) {
+  if (typeof first.route?.id === 'string') return { path: templateInSvelteKit(first.route.id) };
+  if (first.req?.matchedRoutes) {
+    // In Hono, middleware has the method ALL.
+    /** @type {{ method: string, path: string }[]} */
+    const routes = first.req.matchedRoutes.slice(first.req.routeIndex);
+    return { path: routes.filter(({ method }) => method !== 'ALL').map(({ path }) => path) };
+  }
+  const context = [first, second].find((argument) => 'params' in Object(argument));
+  if (!context) return undefined;
+  const parameters = await context.params;
+  return {
+    get path() {
+      return templateWith(parameters, new URL(request.url).pathname);
+    },
+  };
 }
 
 /**
@@ -287,7 +297,7 @@ function routeOf({ req, route }) {
  */
 async function handle(shared, { request, body, args, call }) {
   const [first] = args;
-  const route = routeOf(first);
+  const route = await routeOf(request, args);
   /** @type {import('../http/messages.js').Request} */
   const seen = { ...likeExpress(request), route, idempotencyOriginal: [request, first] };
   const action = () => printable(nameOf(seen));

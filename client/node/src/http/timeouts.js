@@ -26,8 +26,7 @@ const isTimeoutResult = (result) => [408, 504].includes(result?.status);
  * middleware that runs before ours responds in another asynchronous context than the handler's. One
  * that runs after ours shares that context, but responds from a timer's callback.
  * @param {import('../transaction/transaction.js').Transaction | undefined} transaction
- *   the handler's
- *   transaction
+ *   the handler's transaction
  * @param {number} status
  */
 function isTimeoutResponse(transaction, status) {

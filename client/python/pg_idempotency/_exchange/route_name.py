@@ -69,17 +69,18 @@ class RouteName:
             yield "**"
 
 
-def template_of(path: str, parameters: Mapping[str, object]) -> str:
+def template_of(path: str, parameters: Mapping[str, object], has_other_ids: bool = True) -> str:
     """For a path whose template we cannot see. With its ids, each request would get a line.
 
-    The parameters are those that the framework has found in the path.
+    The parameters are those that the framework has found in the path. Pass
+    has_other_ids=False if it has routed the whole path, because the other segments are then fixed.
     """
     names = {str(value): f"{{{name}}}" for name, value in parameters.items()}
     for value in names:
         if "/" in value and path.endswith(value):
             path = path[: -len(value)] + "{rest:path}"
     return "/".join(
-        names.get(segment, "*" if ID.search(segment) else segment)
+        names.get(segment, "*" if has_other_ids and ID.search(segment) else segment)
         for segment in path.split("/")
         if segment
     )

@@ -47,7 +47,7 @@ def name_of(scope: Scope, route: Any) -> RouteName:
     if mount:
         parameters = scope.get("path_params", {}).items()
         of_mounts = {name: one for name, one in parameters if name not in route.param_convertors}
-        mount = template_of(mount, of_mounts)
+        mount = template_of(mount, of_mounts, has_other_ids=False)
     return RouteName(scope["method"], mount + route.path, routed_paths_of(scope, route)[0])
 
 

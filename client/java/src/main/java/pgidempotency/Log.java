@@ -103,9 +103,9 @@ final class Log {
     }
   }
 
-  /** A segment with a digit or at least 20 characters counts as an id, and becomes a wildcard. */
+  /** Spares segments such as v2, because two routes with one name would share a warning. */
   private static String routeOf(String action) {
-    return "%.300s".formatted(action.replaceAll("/([^/]*\\d[^/]*|[^/]{20,})", "/*"));
+    return "%.300s".formatted(action.replaceAll("/(\\d[^/]*|[\\p{XDigit}-]{16,})", "/*"));
   }
 
   /** Keeps a client's text short, and from beginning a line in the log. */
