@@ -64,7 +64,7 @@ test('paths that a client makes up cause a limited number of warnings', async (t
   const send = (path) => POST(new Request(`http://shop.test/${path}`, { method: 'POST', headers }));
   for (const id of [1, 2, randomUUID(), randomUUID()]) await send(`orders/${id}`);
   assert.equal(warnings.length, 1);
-  for (let n = 0; n < 500; n++) await send(newPath().slice(1));
+  for (let n = 0; n < 500; n++) await send(`a${n}`);
   assert.equal(warnings.length, 200);
 });
 

@@ -46,22 +46,11 @@ const inKoa = (made, prefix) =>
     ),
   );
 
-/** @param {(request: Request, prefix: string) => unknown} argumentOf the handler */
-const inKeyed = (argumentOf) => (made, prefix) => (init, path) => {
+/** @param {(request: Request, params: object) => unknown[]} argumentsOf the handler */
+const inKeyed = (argumentsOf) => (made) => (init, path) => {
   const request = new Request(`http://shop.test${path}`, init);
-  return made.keyed(() => new Response())(argumentOf(request, prefix));
-};
-
-const inSvelteKit = (id) => inKeyed((request, prefix) => ({ request, route: { id: prefix + id } }));
-
-const shopIn = (url) => decodeURIComponent(url.split('/').at(-2));
-
-/** @param {(shop: string) => object | undefined} paramsOf the route */
-const inNext = (paramsOf) => (made) => (init, path) => {
-  const request = new Request(`http://shop.test${path}`, init);
-  return made.keyed(() => new Response())(request, {
-    params: Promise.resolve(paramsOf(shopIn(path))),
-  });
+  const params = { shop: decodeURIComponent(path.split('/').at(-2)) };
+  return made.keyed(() => new Response())(...argumentsOf(request, params));
 };
 
 async function inNest({ interceptor }, prefix) {
@@ -75,7 +64,6 @@ async function inNest({ interceptor }, prefix) {
 }
 
 const SHOPS = ['/north/orders', '/s%C3%BCd/orders/?page=2'];
-const NUMBERS = ['/7/orders', '/8/orders'];
 const SLUGS = ['/north/orders', '/s%C3%BCd/orders'];
 
 /** The application, paths of one route below its prefix, and the name below that prefix. */
@@ -102,12 +90,6 @@ const ROUTES = {
     SHOPS,
     '/:shop/orders',
   ],
-  'a digit in the mount path of a router': [
-    (made, prefix) =>
-      listen(express().use(made).use(`${prefix}/v2`, express.Router().post('/orders', ok))),
-    ['/v2/orders'],
-    '/v2/orders',
-  ],
   'a wildcard of Express': [inExpress('/files/*rest'), ['/files/a', '/files/b/c'], '/files/**'],
   'a wildcard of Express 4': [
     inExpress('/files/*', express4),
@@ -128,16 +110,14 @@ const ROUTES = {
   'two parameters of Fastify': [inFastify('/at/:x-:y'), ['/at/a-b', '/at/c-d'], '/at/*'],
   'a prefix of NestJS': [inNest, SHOPS, '/:first/:second'],
   'a route of Hono': [inHono('/:shop{[^/]+}/orders'), SLUGS, '/:shop/orders'],
-  'Koa without a router': [inKoa, ['/orders/7', `/orders/${randomUUID()}`], '/orders/*'],
-  'a route of SvelteKit': [inSvelteKit('/(app)/[shop=word]/orders'), SLUGS, '/:shop/orders'],
-  'a wildcard of SvelteKit': [inSvelteKit('/files/[...rest]'), ['/files/a/b'], '/files/**'],
-  'an optional parameter of SvelteKit': [inSvelteKit('/[[shop]]/orders'), NUMBERS, '/*/orders'],
-  'a handler without a framework': [inKeyed((request) => request), NUMBERS, '/*/orders'],
-  'the parameters of Next.js': [inNext((shop) => ({ shop })), SLUGS, '/:shop/orders'],
-  'a digit in a fixed route of Next.js': [inNext(() => undefined), ['/v2/orders'], '/v2/orders'],
-  'a wildcard of Next.js': [inNext((id) => ({ all: [id, 'orders'] })), NUMBERS, '/:id/orders'],
-  'the parameters of React Router': [
-    inKeyed((request) => ({ request, params: { shop: shopIn(request.url) } })),
+  'Koa without a router': [inKoa, ['/oauth2/7', `/oauth2/${randomUUID()}`], '/oauth2/:id'],
+  'the parameters of SvelteKit': [
+    inKeyed((request, params) => [{ request, params }]),
+    SLUGS,
+    '/:shop/orders',
+  ],
+  'the parameters of Next.js': [
+    inKeyed((request, params) => [request, { params: Promise.resolve(params) }]),
     SLUGS,
     '/:shop/orders',
   ],
@@ -168,37 +148,99 @@ test('a route that has passed the request on does not give it its name', async (
 
 test('a refusal in front of the routes has the name of its route', async () => {
   const prefix = newPath();
-  const made = protection({ principal: () => principal });
-  const request = await inExpress('/:shop/orders')(made, prefix);
+  const request = await inExpress('/:shop/orders')(
+    protection({ principal: () => principal }),
+    prefix,
+  );
   for (const path of SHOPS) assert.equal(await post(request, prefix + path, { key: 'a' }), '400');
   assert.deepEqual((await logged(prefix)).map(nameIn), [`POST ${prefix}/:shop/orders`]);
 });
 
-/** These have no template for the pages of a site. */
+/** These serve all pages of a site from one route. Each has the name that the log gives a page. */
 const CATCH_ALL = {
-  'a wildcard of Express': inExpress('/*rest'),
-  'a regular expression of Express': inExpress(/^\/(.*)$/),
-  'a wildcard of Fastify': inFastify('/*'),
-  'a wildcard of Hono': inHono('*'),
-  'Koa without a router': inKoa,
+  'parameters of Express': [
+    inExpress('/:section/:slug'),
+    (page) => `/:section/:slug (path ${page})`,
+  ],
+  'a wildcard after a parameter': [
+    inExpress('/:section/*rest'),
+    (page) => `/:section/** (path ${page})`,
+  ],
+  'a wildcard of Express': [inExpress('/*rest'), (page) => page],
+  'a regular expression of Express': [inExpress(/^\/(.*)$/), (page) => page],
+  'parameters of Fastify': [
+    inFastify('/:section/:slug'),
+    (page) => `/:section/:slug (path ${page})`,
+  ],
+  'a wildcard of Fastify': [inFastify('/*'), (page) => page],
+  'parameters of Hono': [inHono('/:section/:slug'), (page) => `/:section/:slug (path ${page})`],
+  'a wildcard of Hono': [inHono('*'), (page) => page],
+  'parameters of NestJS': [inNest, (page) => `/:first/:second (path ${page})`],
+  'Koa without a router': [inKoa, (page) => page],
 };
-const WORDS = ['contact-us', 'createPaymentIntent', 'x'.repeat(19)];
-const IDS = ['4711', 'v2', randomUUID(), 'ada%40example.com', 'x'.repeat(20)];
 
-for (const [kind, serve] of Object.entries(CATCH_ALL)) {
-  test(`${kind}: a segment with a digit or 20 characters is a star`, async () => {
+const TOKENS = [
+  '4711',
+  randomUUID(),
+  'kXqTzRbWnLpAvHcYeMfJsD',
+  'Zk_qTz-RbW8LpAvHcYeMfJ',
+  'qxvbnkwzjtrplmhdgsfcyaeuio',
+  'ada%40example.com',
+  'aB3xK9',
+];
+
+const namesWith = async (text) =>
+  (await logged(text)).map((warning) => /^pg-idempotency: POST (.*?) has /.exec(warning)[1]);
+
+for (const [kind, [serve, nameOf]] of Object.entries(CATCH_ALL)) {
+  test(`${kind}: the log names each page once, without its token`, async () => {
     const section = newPath();
     const request = await serve(protection({ principal: () => principal }), '/');
-    for (const page of [...WORDS, 'contact-us?from=ad', ...IDS])
+    for (const page of ['contact-us', 'jobs', 'contact-us?from=ad', ...TOKENS])
       await post(request, `${section}/${page}`);
-    const names = [...WORDS, '*'].map((page) => `POST ${section}/${page}`);
-    assert.deepEqual((await logged(section)).map(nameIn), names);
+    const pages = ['contact-us', 'jobs', ':id'].map((page) => `${section}/${page}`);
+    assert.deepEqual(await namesWith(section), pages.map(nameOf));
   });
 }
 
-test('made-up paths get a limited number of lines', async () => {
+test('a page hides even a short code, because no rule is made of it', async () => {
   const section = newPath();
-  const request = await inHono('*')(protection(), '/');
+  const request = await inHono('/:section/:page')(protection({ principal: () => principal }), '/');
+  for (const code of ['k7pw', 'Qwertz', 'qwhzkvbnmtrplsdx'])
+    await post(request, `${section}/${code}`);
+  assert.deepEqual(await namesWith(section), [`/:section/:page (path ${section}/:id)`]);
+});
+
+test('a page hides a parameter that is called a token', async () => {
+  const section = newPath();
+  const request = await inHono('/:section/:token')(protection({ principal: () => principal }), '/');
+  await post(request, `${section}/qwhzkvbn`);
+  assert.deepEqual(await namesWith(section), [`/:section/:token (path ${section}/:id)`]);
+});
+
+test('a name keeps the words of a procedure', async () => {
+  const section = newPath();
+  const procedures = [
+    'createPaymentIntent',
+    'user.updateProfile',
+    'rotateAPIKeys',
+    'RESET_PASSWORD',
+    'addTagToPostById',
+    'how-to-do-it',
+    'v1beta2',
+  ];
+  const request = await inKoa(protection({ principal: () => principal }), '/');
+  const paths = procedures.map((procedure) => `${section}/${procedure}`);
+  for (const path of paths) await post(request, path);
+  assert.deepEqual(await namesWith(section), paths);
+});
+
+test('made-up pages get a limited number of lines, and silence no other route', async () => {
+  const [section, other] = [newPath(), newPath()];
+  const made = protection();
+  const request = await inHono('/:section/:slug')(made, '/');
   for (let count = 0; count < 300; count++) await post(request, `${section}${newPath()}`);
   assert.equal((await logged(section)).length, 200);
+  await post(await inHono(other)(made, '/'), other);
+  assert.equal((await logged(other)).length, 1);
 });

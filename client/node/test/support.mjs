@@ -16,10 +16,7 @@ export const insert = (pool, name) => pool.query('INSERT INTO effects VALUES ($1
 export const errorUrl = '-c idempotency.error_url=https://example.com/{code}'; // for a connection
 export const newKey = () => `01890a5d-ac96-7${randomUUID().slice(15)}`;
 /** Each warning comes once per route, so a test of one needs a path of its own, without an id. */
-export const newPath = () =>
-  `/${randomUUID()
-    .slice(-12)
-    .replace(/\d/g, (digit) => 'ghijklmnop'[digit])}`;
+export const newPath = () => `/${randomUUID().replace(/\d/g, (digit) => 'ghijklmnop'[digit])}`;
 
 /** On Node 18, close() alone leaves idle connections open, and the test file waits for them. */
 export function closeServer(server) {

@@ -11,7 +11,7 @@ const { RequestBody, likeExpress, requestOf } = require('../http/web_request.js'
 const { withOriginalRequest } = require('./original_request.js');
 const { replaceResponse } = require('./hono.js');
 const { watchServerOf } = require('../exchange/unprotected_writes.js');
-const { nameOf, templateWith } = require('../base/route_name.js');
+const { nameOf, pageOf, patternWith } = require('../base/route_name.js');
 const { isResponse, statusOf, successOf } = require('./thrown_response.js');
 const { printable, warn } = require('../base/log.js');
 const { current } = require('../transaction/transaction.js');
@@ -257,35 +257,23 @@ function hideOnNode(seen, first) {
 }
 
 /**
- * Converts SvelteKit's id of a route, such as /(shop)/orders/[id=integer], to /orders/:id.
- * @param {string} id
- */
-const templateInSvelteKit = (id) =>
-  id
-    .replace(/\/\([^/]*\)(?=\/|$)/g, '')
-    .replace(/\[\.\.\.[^\]]*\]/g, '*')
-    .replace(/(?<!\[)\[(\w+)(=\w+)?\]/g, ':$1');
-
-/**
  * Returns the route of a request in the shape of Express's req.route, such as
- * { path: '/orders/:id' }, if the framework tells its template or its parameters.
+ * { path: '/orders/:id' }.
  * @param {Request} request
  * @param {any[]} args of the handler
  */
 async function routeOf(request, [first, second]) {
-  if (typeof first.route?.id === 'string') return { path: templateInSvelteKit(first.route.id) };
-  if (first.req?.matchedRoutes) {
+  const matched = first.req?.matchedRoutes;
+  if (matched) {
     // In Hono, middleware has the method ALL.
     /** @type {{ method: string, path: string }[]} */
-    const routes = first.req.matchedRoutes.slice(first.req.routeIndex);
+    const routes = matched.slice(first.req.routeIndex);
     return { path: routes.filter(({ method }) => method !== 'ALL').map(({ path }) => path) };
   }
-  const context = [first, second].find((argument) => 'params' in Object(argument));
-  if (!context) return undefined;
-  const parameters = await context.params;
+  const parameters = await (first.params ?? second?.params);
   return {
     get path() {
-      return templateWith(parameters, new URL(request.url).pathname);
+      return patternWith(parameters, new URL(request.url).pathname);
     },
   };
 }
@@ -302,7 +290,7 @@ async function handle(shared, { request, body, args, call }) {
   const seen = { ...likeExpress(request), route, idempotencyOriginal: [request, first] };
   const action = () => printable(nameOf(seen));
   const mayHaveField = body.isForm && !(await rulesOf(shared, seen)).exclude;
-  if (mayHaveField && body.isGone) warn(action(), FORM_WAS_READ);
+  if (mayHaveField && body.isGone) warn(action(), FORM_WAS_READ, pageOf(action(), seen));
   else if (mayHaveField) seen.body = await body.fields(request.headers.has(shared.options.header));
 
   const exchange = await Exchange.begin(shared, seen);

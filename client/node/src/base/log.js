@@ -3,6 +3,7 @@
 // print.
 
 const ROUTES_MAX = 200;
+const PAGES_MAX = 200;
 const LENGTH_MAX = 300;
 
 /**
@@ -10,6 +11,12 @@ const LENGTH_MAX = 300;
  * @type {Map<string, Set<string>>}
  */
 const warned = new Map();
+/**
+ * For each warning, the pages of catch-all routes that have had it. They have their own limit, so
+ * that they cannot silence other routes.
+ * @type {Map<string, Set<string>>}
+ */
+const warnedPages = new Map();
 /** @type {WeakSet<object>} */
 const loggedErrors = new WeakSet();
 
@@ -21,6 +28,19 @@ function printable(text) {
   return String(text).replace(/[\p{Cc}\u2028\u2029]/gu, encodeURIComponent);
 }
 
+/**
+ * A framework may not have told us the route, so the names count as one if only their ids differ.
+ * @param {string} route
+ */
+function withoutIds(route) {
+  const isId = (/** @type {string} */ part) =>
+    /^(\d+|:\w+)$/.test(part) || (part.length >= 8 && /\d/.test(part));
+  return route
+    .split('/')
+    .map((part) => (isId(part) ? ':id' : part))
+    .join('/');
+}
+
 /** @param {string} text */
 const shown = (text) => printable(text).slice(0, LENGTH_MAX);
 
@@ -28,31 +48,51 @@ const shown = (text) => printable(text).slice(0, LENGTH_MAX);
 const quoted = (text) => JSON.stringify(shown(text));
 
 /**
- * A request has no template until it reaches its route, so /orders/* and /orders/:id count as one.
- * @param {string} route
+ * @param {Set<string> | undefined} known
+ * @param {string} name
+ * @param {number} max
  */
-const withoutParameterNames = (route) => shown(route).replace(/\/:\w+/g, '/*');
+const hasRoomFor = (known, name, max) => !known || (known.size < max && !known.has(name));
+
+/**
+ * @param {string} route
+ * @param {string} page
+ */
+const withPage = (route, page) => `${shown(route)} (path ${shown(page)})`;
 
 /**
  * Whether this warning would still be logged. Clients can make up paths, so each one has a limit.
  * @param {string} route
  * @param {string} text
+ * @param {string} [page]
  */
-function isNews(route, text) {
-  const routes = warned.get(text);
-  return !routes || (routes.size < ROUTES_MAX && !routes.has(withoutParameterNames(route)));
+function isNews(route, text, page) {
+  if (hasRoomFor(warned.get(text), withoutIds(shown(route)), ROUTES_MAX)) return true;
+  return page !== undefined && hasRoomFor(warnedPages.get(text), withPage(route, page), PAGES_MAX);
 }
 
 /**
- * Warns once per route.
+ * @param {Map<string, Set<string>>} known
+ * @param {{ text: string, name: string, max: number }} warning
+ */
+function remember(known, { text, name, max }) {
+  const names = known.get(text) ?? new Set();
+  if (names.size < max) known.set(text, names.add(name));
+}
+
+/**
+ * Warns once per route, or once per page if the route serves many.
  * @param {string} route
  * @param {string} text
+ * @param {string} [page] from pageOf()
  * @param {string} [topic] makes texts that differ count as one warning
  */
-function warn(route, text, topic = text) {
-  if (!isNews(route, topic)) return;
-  warned.set(topic, (warned.get(topic) ?? new Set()).add(withoutParameterNames(route)));
-  process.emitWarning(`pg-idempotency: ${shown(route)} ${text}`);
+function warn(route, text, page, topic = text) {
+  if (!isNews(route, topic, page)) return;
+  const subject = page === undefined ? shown(route) : withPage(route, page);
+  remember(warned, { text: topic, name: withoutIds(shown(route)), max: ROUTES_MAX });
+  if (page !== undefined) remember(warnedPages, { text: topic, name: subject, max: PAGES_MAX });
+  process.emitWarning(`pg-idempotency: ${subject} ${text}`);
 }
 
 /**

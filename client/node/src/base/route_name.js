@@ -8,9 +8,9 @@ const { unescape } = require('node:querystring');
 const AROUND_PATH = /^[a-z]+:\/\/[^/?#]*|[?#].*/gis;
 // Matches a parameter's constraint in Express 4, Fastify and Hono, such as (\d+) in :id(\d+).
 const CONSTRAINT = /(?<=:\w+)(\(.*?\)|\{[^/.].*?\})(?=\/|$)/g;
-// A template with an optional part or a wildcard.
+// A pattern with an optional part or a wildcard.
 const HAS_VARIABLE_LENGTH = /[?*+{]/;
-// A template that ends with a wildcard, and has a segment before it.
+// A pattern that ends with a wildcard, and has a segment before it.
 const WITH_REST = /^(.*[^/])\/+(?:\*\w*|\{\*\w+\})$/;
 // Matches a parameter such as :id, but not a literal colon, which is \: in Express and :: in
 // Fastify.
@@ -18,8 +18,14 @@ const HAS_PARAMETER = /(?<![\\:]):\w/;
 // Matches the characters that the option routes would refuse in a pattern, or would take for a
 // parameter.
 const SPECIAL = /^[:{<]|[*\s]/g;
-// A segment that counts as an id, by the rule in docs/packages.md.
-const ID = /\d|.{20}/;
+const EMAIL_ADDRESS = /\w(@|%40)\w/;
+// Matches a word, an acronym or a number. A random token splits into many short such pieces.
+const PIECE = /[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+/g;
+// Matches names such as "addTagToPost" and "v1beta2", which have short pieces but are not random.
+const CAMEL_CASE_OR_VERSION = /^([a-z]{3,}([A-Z][a-z]+)+|v\d+[a-z]+\d)$/;
+// Matches one word of a slug, such as "contact", "über" or "v2".
+const SLUG_WORD = /^[\p{Ll}\p{Lo}\p{M}]{0,15}\d{0,2}$/u;
+const SECRET_PARAMETER = /^:\w*(code|hash|key|password|secret|signature|token)/i;
 
 /** @param {string} path */
 const split = (path) => path.split('/').filter(Boolean);
@@ -31,20 +37,44 @@ const split = (path) => path.split('/').filter(Boolean);
 const sentSegmentsOf = (target) => split(target.replace(AROUND_PATH, ''));
 
 /**
- * The pattern for a segment that no template covers.
+ * Whether a text looks like a random token: it changes between lower case, upper case and digits
+ * more often than words do, or has a run of more than 24 letters or digits.
+ * @param {string} text
+ */
+function looksRandom(text) {
+  const pieces = text.match(PIECE) ?? [];
+  if (pieces.some((piece) => piece.length > 24)) return true;
+  const changes = pieces.length - (text.match(/[a-z\d]+/gi) ?? []).length;
+  return changes >= 3 && text.length / (changes + 1) < (text.length >= 16 ? 4.2 : 2.7);
+}
+
+/**
+ * Whether a segment of a path is an id. The test is strict, because a rule that had :id in place of
+ * a fixed segment such as "oauth2" would cover other routes too.
  * @param {string} segment
  */
-function patternOf(segment) {
-  if (ID.test(segment)) return '*';
+function isId(segment) {
+  if (/^\d+$/.test(segment) || EMAIL_ADDRESS.test(segment)) return true;
+  if (segment.length >= 12 && segment.replace(/\D/g, '').length >= 3) return true;
+  return !CAMEL_CASE_OR_VERSION.test(segment) && looksRandom(segment.replace(/%../g, '-'));
+}
+
+/**
+ * Guesses the pattern for a segment for which the framework has none: ":id" if the segment looks
+ * like an id, and otherwise the segment itself, with special characters percent-encoded.
+ * @param {string} segment
+ */
+function guessed(segment) {
+  if (isId(segment)) return ':id';
   return segment.replace(SPECIAL, (sign) =>
     Buffer.from(sign).toString('hex').replace(/../g, '%$&'),
   );
 }
 
 /**
- * @param {string} part of the framework's template
+ * @param {string} part of the framework's pattern
  * @param {string} segment of the path
- * @returns {string | undefined} nothing if the template belongs to another route
+ * @returns {string | undefined} nothing if the pattern belongs to another route
  */
 function translated(part, segment) {
   if (/^:\w+$/.test(part)) return part;
@@ -54,69 +84,60 @@ function translated(part, segment) {
 }
 
 /**
- * Matches a template against the end of the path, because the template can lack its mount path.
- * Returns the segments of the route's name.
- * @param {unknown} template
+ * Matches a framework's pattern against the end of the path, because the pattern can lack its mount
+ * path. Returns the segments of the route's name.
+ * @param {unknown} pattern
  * @param {string[]} segments
- * @returns {string[] | undefined} nothing if the template does not fit
+ * @returns {string[] | undefined} nothing if the pattern does not fit
  */
-function fitted(template, segments) {
-  if (typeof template !== 'string') return undefined;
-  const plain = template.replace(CONSTRAINT, '');
+function fitted(pattern, segments) {
+  if (typeof pattern !== 'string') return undefined;
+  const plain = pattern.replace(CONSTRAINT, '');
   const parts = split(plain);
   const depth = segments.length - parts.length;
   if (HAS_VARIABLE_LENGTH.test(plain) || depth < 0) return undefined;
   const own = parts.map((part, index) => translated(part, segments[depth + index]));
   if (own.includes(undefined)) return undefined;
-  return [...segments.slice(0, depth).map(patternOf), ...own.map(String)];
+  return [...segments.slice(0, depth).map(guessed), ...own.map(String)];
 }
 
 /**
- * Matches a template that ends with a wildcard, such as /files/*, against the start of the path. A
- * template that is only a wildcard does not count, because it stands for a whole application, whose
+ * Matches a pattern that ends with a wildcard, such as /files/*, against the start of the path. A
+ * pattern that is only a wildcard does not count, because it stands for a whole application, whose
  * routes need names of their own.
- * @param {unknown} template
+ * @param {unknown} pattern
  * @param {string[]} segments
  */
-function fittedWithRest(template, segments) {
-  const [, start] = WITH_REST.exec(String(template)) ?? [];
+function fittedWithRest(pattern, segments) {
+  const [, start] = WITH_REST.exec(String(pattern)) ?? [];
   if (!start) return undefined;
   return fitted(start, segments.slice(0, split(start).length))?.concat('**');
 }
 
 /**
- * Rebuilds a template from a path and the values of all of its parameters: /orders/7 and
- * { id: '7' } give /orders/:id. Next.js, React Router and Express's mount paths tell only those
- * values. The other segments are fixed, unless a value is not a whole segment, as with a wildcard.
- * @param {object | undefined} parameters
+ * Rebuilds a pattern from a path and the values of its parameters: /orders/7 and { id: '7' } give
+ * /orders/:id. SvelteKit, React Router, Next.js and Express's mount paths tell us only the values.
+ * @param {unknown} parameters
  * @param {string} path
  */
-function templateWith(parameters, path) {
-  const segments = split(path);
-  /** @type {Map<number, string>} */
-  const names = new Map();
-  let areOthersFixed = true;
-  for (const [name, value] of Object.entries(parameters ?? {})) {
-    if (value === undefined) continue; // an optional parameter
-    const index = segments.findLastIndex(
-      (segment, at) => !names.has(at) && [segment, unescape(segment)].includes(value),
-    );
-    if (index < 0) areOthersFixed = false;
-    else names.set(index, /^\w+$/.test(name) ? `:${name}` : ':id');
-  }
-  const parts = segments.map(
-    (segment, at) => names.get(at) ?? (areOthersFixed || !ID.test(segment) ? segment : ':id'),
-  );
-  return `/${parts.join('/')}`;
+function patternWith(parameters, path) {
+  const left = Object.entries(parameters ?? {});
+  const partOf = (/** @type {string} */ segment) => {
+    const index = left.findIndex(([, value]) => encodeURIComponent(value) === segment);
+    if (index < 0) return guessed(segment);
+    const [[name]] = left.splice(index, 1);
+    return /^\w+$/.test(name) ? `:${name}` : ':id';
+  };
+  return `/${split(path).reverse().map(partOf).reverse().join('/')}`;
 }
 
 /**
- * Searches an Express router for the template of a route. A request does not know the templates of
+ * Searches an Express router for the pattern of a route. A request does not know the patterns of
  * its mount paths, and knows its route only after it has reached that route.
  * @param {any[]} stack of the router
  * @param {string} path below its mount path
  * @param {(route: any) => boolean} isWanted
- * @returns {string[] | undefined} the templates of the route, with the mount paths before them
+ * @returns {string[] | undefined} the patterns of the route, with the mount paths before them
  */
 function search(stack, path, isWanted) {
   for (const original of stack) {
@@ -129,8 +150,8 @@ function search(stack, path, isWanted) {
     const rest = path.slice(match.path.length).replace(/^\/?/, '/');
     const found = layer.handle.stack && search(layer.handle.stack, rest, isWanted);
     if (!found) continue;
-    const mount = templateWith(match.params, match.path);
-    return found.map((/** @type {string} */ template) => `${mount}/${template}`);
+    const mount = patternWith(match.params, match.path);
+    return found.map((/** @type {string} */ pattern) => `${mount}/${pattern}`);
   }
   return undefined;
 }
@@ -141,26 +162,26 @@ function search(stack, path, isWanted) {
  * @param {object | undefined} params
  * @returns {string[]}
  */
-function templatesInExpress({ app, idempotency, method, route }, segments, params) {
+function patternsInExpress({ app, idempotency, method, route }, segments, params) {
   // A replayed request never reaches its route, so we accept the first route with its method. We do
   // not guess for a request that has bypassed the package, because it may belong to no route.
   const isWanted = (/** @type {any} */ one) =>
     route ? one === route : idempotency && one.methods[method.toLowerCase()];
   const mount = app.path();
   const path = `/${segments.slice(split(mount).length).join('/')}`;
-  let templates;
+  let patterns;
   try {
     // The router of an application is "_router" in Express 4, and "router" in 5.
-    templates = search((app._router ?? app.router).stack, path, isWanted);
+    patterns = search((app._router ?? app.router).stack, path, isWanted);
   } catch {
     // Express cannot decode this path, or the internals of its router have changed. Fall back on
-    // the route's own template.
+    // the route's own pattern.
   }
-  // Use a template with a wildcard only if the request still has parameters. Without them, the
+  // Use a pattern with a wildcard only if the request still has parameters. Without them, the
   // wildcard route has passed the request on to other middleware.
   const hasRest = Boolean(route) && Object.keys(params ?? {}).length > 0;
-  const whole = (templates ?? []).map((template) => `${mount}/${template}`);
-  return [...whole, route?.path].flat().filter((template) => hasRest || !WITH_REST.test(template));
+  const whole = (patterns ?? []).map((pattern) => `${mount}/${pattern}`);
+  return [...whole, route?.path].flat().filter((pattern) => hasRest || !WITH_REST.test(pattern));
 }
 
 /**
@@ -171,13 +192,39 @@ function nameOf(request, params = request.params) {
   const { app, method, originalUrl, route, routeOptions, url } = request;
   const segments = sentSegmentsOf(originalUrl ?? url);
   const isExpress = typeof app?.path === 'function';
-  const templates = isExpress
-    ? templatesInExpress(request, segments, params)
+  const patterns = isExpress
+    ? patternsInExpress(request, segments, params)
     : [routeOptions?.url ?? route?.path].flat();
   const names = [fitted, fittedWithRest].flatMap((fit) =>
-    templates.map((one) => fit(one, segments)),
+    patterns.map((one) => fit(one, segments)),
   );
-  return `${method} /${(names.find(Boolean) ?? segments.map(patternOf)).join('/')}`;
+  return `${method} /${(names.find(Boolean) ?? segments.map(guessed)).join('/')}`;
 }
 
-module.exports = { nameOf, sentSegmentsOf, split, templateWith };
+/**
+ * Whether a segment consists of ordinary words, and so may appear in the logged path. Nobody copies
+ * that path into a rule, so we can hide every doubtful segment.
+ * @param {string} segment
+ */
+function isSlug(segment) {
+  const words = unescape(segment).split(/[-_.]/);
+  return !isId(segment) && words.every((word) => SLUG_WORD.test(word));
+}
+
+/**
+ * Returns the path to log beside a name that has no fixed segment, such as "POST /:slug", because
+ * such a name does not say which page is meant. Ids and tokens in the path are hidden.
+ * @param {string} name from nameOf()
+ * @param {{ originalUrl?: string, url?: string }} request
+ * @returns {string | undefined} nothing if the path would add nothing to the name
+ */
+function pageOf(name, { originalUrl, url = '' }) {
+  const parts = split(name.slice(name.indexOf('/')));
+  if (!parts.every((part) => /^[:*]/.test(part))) return undefined;
+  const page = sentSegmentsOf(originalUrl ?? url).map((segment, index) =>
+    isSlug(segment) && !SECRET_PARAMETER.test(parts[index]) ? segment : ':id',
+  );
+  return page.every((segment) => segment === ':id') ? undefined : `/${page.join('/')}`;
+}
+
+module.exports = { nameOf, pageOf, patternWith, sentSegmentsOf, split };

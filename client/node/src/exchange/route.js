@@ -3,7 +3,7 @@
 // All libraries share the test cases for patterns in tests/vectors/routes.json.
 const { isPointer, pathOf } = require('../fingerprint/fingerprint.js');
 const { bytesOf, percentDecoded } = require('../fingerprint/parts.js');
-const { nameOf, sentSegmentsOf, split } = require('../base/route_name.js');
+const { nameOf, pageOf, sentSegmentsOf, split } = require('../base/route_name.js');
 const { isLogged, isNews, logError, printable, warn } = require('../base/log.js');
 
 /** @typedef {import('../http/messages.js').Request} Request */
@@ -234,7 +234,9 @@ class Route {
    * @param {string} [topic] makes texts that differ count as one warning
    */
   warn(text, topic) {
-    if (!this.rules.exclude) warn(this.name, text, topic);
+    if (this.rules.exclude) return;
+    const { name } = this;
+    warn(name, text, pageOf(name, this.#request), topic);
   }
 
   /**
@@ -242,7 +244,9 @@ class Route {
    * @param {string} text
    */
   isNews(text) {
-    return !this.rules.exclude && isNews(this.name, text);
+    if (this.rules.exclude) return false;
+    const { name } = this;
+    return isNews(name, text, pageOf(name, this.#request));
   }
 
   /**

@@ -4,7 +4,7 @@
 // has run.
 const { keysInForm, isForm } = require('../http/form.js');
 const { warn } = require('../base/log.js');
-const { nameOf } = require('../base/route_name.js');
+const { nameOf, pageOf } = require('../base/route_name.js');
 
 /** @typedef {import('./exchange.js').Shared} Shared */
 /** @typedef {import('node:http').IncomingMessage} IncomingMessage */
@@ -127,7 +127,8 @@ async function warnIfUnprotected(watched, { statusCode, writableEnded }) {
     if (!knowsRules(shared, request) || (await shared.rulesFor(seen)).exclude) return;
   }
   const [{ advice }] = watchers;
-  warn(nameOf(request), advice.notReached);
+  const name = nameOf(request);
+  warn(name, advice.notReached, pageOf(name, request));
 }
 
 /**
