@@ -84,7 +84,7 @@ def check(responses: list[Response], connection: Connection) -> None:
     assert left.count("harmless") == len(harmless), f"they remove too much: {responses}"
 
     left = kinds_left_by({AN_ID.sub("/*", action) for action in with_secret}, connection)
-    assert "secret" not in left, f"the patterns of version 1.8 leave a secret: {responses}"
+    assert "secret" not in left, f"the patterns with stars leave a secret: {responses}"
     assert kinds_left_by(with_secret, connection) == harmless, f"exact actions: {responses}"
 
 

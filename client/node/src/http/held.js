@@ -56,7 +56,7 @@ class HeldResponse {
   /** @type {Settlers | undefined} */
   #settle;
   /**
-   * That of a handler that runs.
+   * The transaction of the handler, while it runs.
    * @type {import('../transaction/transaction.js').Transaction | undefined}
    */
   #transaction;
