@@ -69,7 +69,9 @@ def test_each_path_exists() -> None:
     assert missing_paths(PAGE) == []
 
 
-@pytest.mark.parametrize("path", ["extension/keys/begin.cpp", "requests/labels.sql", "hooks.rb"])
+@pytest.mark.parametrize(
+    "path", ["extension/keys/begin.cpp", "requests/labels.sql", "store/turns.rb"]
+)
 def test_a_wrong_path_is_found(path: str) -> None:
     (missing,) = missing_paths(PAGE.replace(f"`{path}`", f"`{path}x`", 1))
     assert missing.endswith(f"{path}x")

@@ -8,7 +8,7 @@ migrate=migrations/migrate
 next=0
 next_database() { database=shop_$((++next)) && new_database "$database"; } # an empty one
 copy() { # makes $folder, a copy of the migrations to change
-  folder=$work/migrations
+  folder="$work/my migrations"
   rm -rf "$folder" && mkdir "$folder" && cp migrations/*.sql migrations/migrations.sha256 "$folder"
 }
 

@@ -235,8 +235,3 @@ def test_make_check_refuses_a_server_without_pg_cron(machine: Machine) -> None:
     )
     assert result.returncode == 2
     assert "needs the extension pg_cron" in result.stderr
-
-
-def test_migrate_reads_a_folder_with_a_space(tmp_path: Path) -> None:
-    folder = shutil.copytree(ROOT / "migrations", tmp_path / "my migrations")
-    assert b"are right" in subprocess.check_output([ROOT / "migrations/migrate", "lint", folder])

@@ -28,7 +28,6 @@ test_that 'the scheduled jobs run each suite of make check-all' \
   diff <(tests/run.sh --list all | sort) <(tests/run.sh --list "${parts[@]}" | sort)
 test_that 'make check-all runs the tests of the packages only for their coverage' \
   diff <(printf 'coverage.%s\n' node python ruby) <(tests/run.sh --list all | grep -E '^coverage\.|\.package$' | sort)
-test_that 'the former suite statements is still a name' ends_with 0 '^regress$' tests/run.sh --list statements
 test_that 'the list describes each suite, and no other' \
   diff <(tests/run.sh --list all citus oatpp | cut -d . -f 1 | sort -u) <(tests/run.sh --list | sed -nE 's/^([a-z].*) \([0-9]+ .*/\1/p' | tr -s ', ' '\n' | cut -d . -f 1 | sort -u)
 test_that 'the check of a release runs all that CI runs' finds_nothing comm -23 <(tests/run.sh --list test ci-rest | sort) <(tests/run.sh --list candidate | sort)

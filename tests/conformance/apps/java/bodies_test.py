@@ -43,22 +43,25 @@ A_FORM = {"content_type": FORM, "body": b"b=x+%C3%A9&a=2&&c&a=%F0%9F%98%80"}
 AN_UPLOAD = dict(zip(("content_type", "body"), upload("first", b"\xff\r\n")))
 
 
+# A form without a charset is read as its container reads it, so Tomcat and Jetty can differ.
 @pytest.mark.parametrize(
-    ("target", "sent", "start"),
+    ("target", "sent", "on_tomcat", "on_jetty"),
     [
-        ("/own", A_FORM, "899708c3"),
-        ("/own?", A_FORM, "899708c3"),
-        ("/own?a=1&z=%20", A_FORM, "3f6e837b"),
-        ("/own", A_FORM | {"content_type": f"{FORM}; charset=UTF-8"}, "69bedb15"),
-        ("/own", A_FORM | {"method": "PUT"}, "6141ae2a"),
-        ("/own", AN_UPLOAD, "4b43af55"),
-        ("/own?a=1&z=%20", AN_UPLOAD, "c734164f"),
+        ("/own", A_FORM, "899708c3", "69bedb15"),
+        ("/own?", A_FORM, "899708c3", "69bedb15"),
+        ("/own?a=1&z=%20", A_FORM, "3f6e837b", "14220c83"),
+        ("/own", A_FORM | {"content_type": f"{FORM}; charset=UTF-8"}, "69bedb15", "69bedb15"),
+        ("/own", A_FORM | {"method": "PUT"}, "6141ae2a", "527962af"),
+        ("/own", AN_UPLOAD, "4b43af55", "4b43af55"),
+        ("/own?a=1&z=%20", AN_UPLOAD, "c734164f", "c734164f"),
     ],
 )
 def test_form_keeps_the_fingerprint_of_stored_keys(
-    t: Trial, target: str, sent: dict[str, Any], start: str
+    t: Trial, target: str, sent: dict[str, Any], on_tomcat: str, on_jetty: str
 ) -> None:
-    expect_fresh(t.post(ORDER, target, **sent))
+    response = t.post(ORDER, target, **sent)
+    expect_fresh(response)
+    start = on_jetty if response.header("Server") else on_tomcat  # only Jetty sends that header
     assert stored_fingerprint(t).decode()[:8] == start
 
 
