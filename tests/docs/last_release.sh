@@ -37,7 +37,7 @@ go_example() (
   . tests/conformance/apps/go/toolchain.sh
   start_stock_server
   "$apps/stock_shop.sh"
-  example() { "$tree/tests/support/manual.py" example "$1" | sed "s|~/pg_idempotency|$tree|"; } # LABEL
+  example() { "$tree/tests/support/manual.py" example "$1" | sed -E "s,(~|[$]HOME)/pg_idempotency,$tree,"; } # LABEL
   mkdir "$work/shop"
   cp "$tree/$apps/go/hello/main.go" "$work/shop"
   driver=github.com/jackc/pgx/v5/stdlib@$(go -C "$apps/go" list -m -f '{{.Version}}' github.com/jackc/pgx/v5)
