@@ -46,9 +46,10 @@ whole_extension() {
   grep -q -- '-o pg_idempotency\.so' <<<"$(make --dry-run -C "$work/sources/extension" PG_CONFIG="$pg_config")"
 }
 extension_files() {
-  local file version
+  local file updates version
   version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/extension/pg_idempotency.control)
-  for file in pg_idempotency.so pg_idempotency.control $(tests/support/release.sh versions | sed "s/.*/pg_idempotency--&--$version.sql/") "pg_idempotency--$version.sql"; do
+  updates=$(tests/support/release.sh versions | grep -vxF "$version" | sed "s/.*/pg_idempotency--&--$version.sql/")
+  for file in pg_idempotency.so pg_idempotency.control $updates "pg_idempotency--$version.sql"; do
     [ -n "$(find "$work/root" -name "$file")" ] || { echo "$file is missing"; return 1; }
   done
 }
