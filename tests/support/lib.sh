@@ -138,8 +138,10 @@ is() { # EXPECTED DATABASE-OR-CONNINFO STATEMENT...
   [ "$actual" = "$1" ] || { printf 'expected: %s\nactual:   %s\n' "$1" "$actual"; return 1; }
 }
 refuses() { # TEXT DATABASE-OR-CONNINFO STATEMENT...: one of them fails, and the error contains the text
-  ! sql "${@:2}" >"$work/said" 2>&1 || echo 'it succeeded'
+  local status=0
+  sql "${@:2}" >"$work/said" 2>&1 || status=$?
   cat "$work/said"
+  [ "$status" != 0 ] || { echo 'it succeeded' && return 1; }
   grep -qF -e "$1" "$work/said"
 }
 # The proxy of the conformance program, in front of the server. Sets $port.
