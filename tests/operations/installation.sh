@@ -11,9 +11,12 @@ next_database() { # STATEMENT...: the application has run them
   [ $# = 0 ] || sql "$database" "$@" >/dev/null
 }
 migrate() { migrations/migrate "$1" "dbname=$database" "${@:2}"; }
-given() { migrate "$@" >"$work/given" 2>&1 || cat "$work/given"; }
-prints() { diff <(echo "$1") <("${@:2}" 2>&1); } # TEXT COMMAND...
-uninstall() { while migrate down >/dev/null 2>&1; do :; done; }
+given() { migrate "$@" >"$work/given" 2>&1 || { not_ok "$database: migrate $*" && cat "$work/given"; }; }
+prints() { ends_with 0 '' "${@:2}" && diff <(echo "$1") "$work/said"; } # TEXT COMMAND...
+uninstall() {
+  while migrate down >"$work/given" 2>&1; do :; done
+  grep -q 'no migration is applied' "$work/given" || { not_ok "$database: migrate down" && cat "$work/given"; }
+}
 run_script() { psql --no-psqlrc --quiet --dbname "$database" --file "$work/schema.sql"; }
 
 principal="'00000000-0000-7000-8000-000000000001'"
@@ -43,6 +46,7 @@ tables() { # DATABASE
   pg_dump --schema-only --table principals --table idempotency_keys "$1" |
     grep -v -e '^.\(un\)\?restrict ' -e '^$'
 }
+has_the_tables_of() { tables "$1" >"$work/tables" && tables "$database" | diff "$work/tables" -; } # DATABASE
 goose_table='CREATE TABLE goose_db_version (
   id serial PRIMARY KEY, version_id bigint, is_applied boolean, tstamp timestamp DEFAULT now())'
 record='INSERT INTO goose_db_version (version_id, is_applied)'
@@ -79,7 +83,7 @@ test_that without_tables_the_hint_names_the_function refuses 'SELECT public.idem
   "$database" "SELECT idempotency_begin($request)"
 test_that install_says_what_it_does ends_with 0 '^created the table public.idempotency_keys$' \
   sql "$database" 'SELECT idempotency_install()'
-test_that install_makes_the_tables_of_the_migrations diff <(tables "$by_goose") <(tables "$database")
+test_that install_makes_the_tables_of_the_migrations has_the_tables_of "$by_goose"
 test_that install_is_enough stores public
 test_that install_again_changes_nothing is '' "$database" 'SELECT idempotency_install()'
 test_that migrate_understands_install prints 'nothing to do' migrate up
@@ -283,9 +287,12 @@ test_that a_driver_runs_the_template_and_keeps_its_search_path prints '"$user", 
 test_that the_template_installs stores idempotency
 has_extension="SELECT count(*) FROM pg_extension WHERE extname = 'pg_idempotency'"
 test_that the_template_needs_no_privilege_for_the_extension is 0 "$database" "$has_extension"
-sql "$database" "COMMENT ON FUNCTION idempotency.idempotency_version IS 'the hash of an older version'"
+# The comment names the installed build, and only a replacement of the functions brings it back.
+comment="SELECT obj_description('idempotency.idempotency_version'::regproc, 'pg_proc')"
+of_this_build=$(sql "$database" "$comment")
+sql "$database" "COMMENT ON FUNCTION idempotency.idempotency_version IS 'Installed build: an older one'"
 by_driver >/dev/null
-test_that the_template_updates prints 'nothing to do' migrations/migrate up "dbname=$database user=owner"
+test_that the_template_updates is "$of_this_build" "$database" "$comment"
 test_that the_keys_outlive_that_update replays idempotency
 
 sql "$database" "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RETURNS text
