@@ -1,12 +1,14 @@
 // Checks the version of the extension's SQL functions, and remembers the answer until a function changes.
 #include "keys/version_check.hpp"
 
+#include <charconv>
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <string_view>
+#include <utility>
 
-#include "pg/local_settings.hpp"
-#include "pg/spi.hpp"
+#include "pg/boundary.hpp"
 
 namespace idempotency {
 namespace {
@@ -26,19 +28,41 @@ std::uint64_t count_of_function_changes() {
     return changes;
 }
 
+/// The extension's version in this database, or null if it is not installed. We scan the catalog without SQL, because
+/// the caller may lack the privilege to read it. May raise a server error.
+const char* read_version() {
+    ScanKeyData name{};
+    ScanKeyInit(&name, Anum_pg_extension_extname, BTEqualStrategyNumber, F_NAMEEQ, CStringGetDatum("pg_idempotency"));
+    Relation catalog = table_open(ExtensionRelationId, AccessShareLock);
+    SysScanDesc scan = systable_beginscan(catalog, ExtensionNameIndexId, true, nullptr, 1, &name);
+    const char* version = nullptr;
+    if (HeapTuple row = systable_getnext(scan)) {
+        bool is_null = false;  // the column is NOT NULL
+        const Datum value = heap_getattr(row, Anum_pg_extension_extversion, RelationGetDescr(catalog), &is_null);
+        version = TextDatumGetCString(value);
+    }
+    systable_endscan(scan);
+    table_close(catalog, AccessShareLock);
+    return version;
+}
+
+/// The major and the minor number, because as a text "1.10" would come before "1.8".
+std::pair<int, int> numbers_of(std::string_view version) {
+    std::pair<int, int> numbers;
+    const char* const end = version.data() + version.size();
+    if (const char* const dot = std::from_chars(version.data(), end, numbers.first).ptr; dot != end) {
+        std::from_chars(dot + 1, end, numbers.second);
+    }
+    return numbers;
+}
+
 /// The version in this database, if it is too old.
 std::optional<std::string> unsupported_version() {
-    static pg::Statement statement(
-        "SELECT extversion FROM %s.pg_extension WHERE extname = 'pg_idempotency'"
-        " AND string_to_array(extversion, '.')::integer[] < string_to_array($1, '.')::integer[]");
-    const pg::Spi spi;
-    pg::LocalSettings settings;
-    settings.fix_search_path();
-    if (statement.execute("pg_catalog", {std::string(oldest_supported)}, pg::Sees::now) == 0) {
+    const char* const version = pg::call(read_version);
+    if (version == nullptr || numbers_of(version) >= numbers_of(oldest_supported)) {
         return std::nullopt;
     }
-    const Datum version = pg::column(1).value();
-    return pg::call([&] { return TextDatumGetCString(version); });
+    return version;
 }
 
 }  // namespace

@@ -60,6 +60,12 @@ SELECT idempotency_configure('key_ttl', '1d');
 \c
 DO $$ BEGIN EXECUTE format('ALTER DATABASE %I OWNER TO CURRENT_USER', current_database()); END $$;
 DROP ROLE regress_shop_owner;
+-- The first call of a session checks the extension's version, also for a role that may not read pg_extension.
+\c
+BEGIN;
+REVOKE SELECT ON pg_catalog.pg_extension FROM PUBLIC;
+SELECT try('SELECT start(1)', 'idempotency_app');
+ROLLBACK;
 -- Somebody drops the functions while the server computes an argument of one of them.
 \c
 SET client_min_messages = warning;
