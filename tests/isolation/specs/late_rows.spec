@@ -12,10 +12,11 @@ step lock_table  { BEGIN; LOCK TABLE idempotency_keys IN SHARE MODE; }
 step lock        { BEGIN; SELECT FROM principals WHERE id = '00000000-0000-7000-8000-000000000001' FOR UPDATE; }
 step writer_ends { COMMIT; }
 
+# waits.spec says why a step that sets lock_timeout also sets statement_timeout.
 session repeat
 step next_year   { SELECT start(1, at => now() + interval '1 year'); }
 step snapshot    { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM idempotency_keys; }
-step impatient   { BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT try('SELECT start(1)'); }
+step impatient   { BEGIN; SET LOCAL lock_timeout = '10ms'; SET LOCAL statement_timeout = '5s'; SELECT try('SELECT start(1)'); }
 step patient     { SET LOCAL lock_timeout = 0; SELECT try('SELECT start(1)'); }
 step repeat_ends { ROLLBACK; }
 

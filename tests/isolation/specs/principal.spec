@@ -1,9 +1,10 @@
 # A principal that is updated or deleted while a request starts. start and finish are functions of tests/regress/helpers.sql.
 teardown { DELETE FROM idempotency_keys; INSERT INTO principals VALUES ('00000000-0000-7000-8000-000000000001') ON CONFLICT DO NOTHING; }
 
+# waits.spec says why a step that sets lock_timeout also sets statement_timeout.
 session request
 step start         { BEGIN; SELECT start(1); }
-step impatient     { BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT try('SELECT start(1)'); }
+step impatient     { BEGIN; SET LOCAL lock_timeout = '10ms'; SET LOCAL statement_timeout = '5s'; SELECT try('SELECT start(1)'); }
 step patient       { SET LOCAL lock_timeout = 0; SELECT try('SELECT start(1)'); }
 step find          { SELECT status FROM idempotency_find_request('00000000-0000-7000-8000-000000000001', key(1)::text); }
 step request_ends  { SELECT finish(1, 201, '"done"'); COMMIT; }

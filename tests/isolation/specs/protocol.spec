@@ -9,13 +9,14 @@ step card          { BEGIN; SELECT open_step('card'); }
 step card_closes   { SELECT close_with(200); }
 step card_commits  { COMMIT; }
 
+# waits.spec says why a step that sets lock_timeout also sets statement_timeout.
 session second
 step copy          { BEGIN; SELECT open(1); }
-step impatient     { BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT open(1); }
+step impatient     { BEGIN; SET LOCAL lock_timeout = '10ms'; SET LOCAL statement_timeout = '5s'; SELECT open(1); }
 step goes_on       { SELECT 'the transaction has not failed' AS note; }
 step inner_step    { BEGIN; SELECT open_step('inner'), close_with(200); COMMIT; }
 step wallet        { BEGIN; SELECT open_step('wallet', 'y'), close_with(200); }
-step hasty_step    { BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT open_step('hasty'), close_with(200); }
+step hasty_step    { BEGIN; SET LOCAL lock_timeout = '10ms'; SET LOCAL statement_timeout = '5s'; SELECT open_step('hasty'), close_with(200); }
 step second_ends   { ROLLBACK; }
 
 # A copy waits, and then replays. The end of its wait is a response, not an error.

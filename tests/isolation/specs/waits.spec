@@ -4,13 +4,17 @@ teardown { DELETE FROM idempotency_keys; }
 session first
 step first         { BEGIN; SELECT start(1); }
 step twice         { SELECT start(1); }
+step first_works   { SELECT FROM pg_sleep(0.1); }
 step first_ends    { SELECT finish(1, 201, '"done"'); COMMIT; }
 step first_fails   { ROLLBACK; }
 
+# After ten seconds, the default of idempotency.wait_timeout would end a wait with the same result as
+# the shorter limit that a step sets. So statement_timeout fails such a step before that.
 session repeat
 step repeat        { BEGIN; SELECT start(1); }
-step impatient     { BEGIN; SET LOCAL lock_timeout = '10ms'; SELECT try('SELECT start(1)'); }
+step impatient     { BEGIN; SET LOCAL lock_timeout = '10ms'; SET LOCAL statement_timeout = '5s'; SELECT try('SELECT start(1)'); }
 step wait_timeout  { SET LOCAL lock_timeout = 0; SET LOCAL idempotency.wait_timeout = '10ms'; SELECT try('SELECT start(1)'); }
+step long_limit    { BEGIN; SET LOCAL lock_timeout = '1h'; SET LOCAL idempotency.wait_timeout = '1ms'; SELECT start(1); }
 step lock_timeout  { SHOW lock_timeout; }
 step patient       { SET LOCAL lock_timeout = 0; SELECT start(1); }
 step repeat_ends   { ROLLBACK; }
@@ -29,6 +33,8 @@ permutation first other_request first_ends
 permutation first repeat first_fails repeat_ends
 # The wait ends with lock_timeout, or with idempotency.wait_timeout if that is 0.
 permutation first impatient(*) wait_timeout(*) lock_timeout first_ends patient repeat_ends
+# lock_timeout also decides if it is the longer of the two.
+permutation first long_limit first_works first_ends repeat_ends
 # Nobody else completes the key. save_final waits too, and returns the stored response.
 permutation first steal refuse first_ends repeat repeat_ends
 # Looking a key up waits for nobody.
