@@ -25,9 +25,9 @@ SELECT split_part(try(statement), ' | ', 2) FROM (VALUES
   ($$SELECT idempotency_complete('00000000-0000-7000-8000-000000000001', key(1), NULL)$$),
   ($$SELECT idempotency_save_final('00000000-0000-7000-8000-000000000001', key(1), 'x', sha256('x'), NULL)$$),
   ($$SELECT idempotency_fingerprint(NULL, '/')$$)) AS wrong (statement);
--- A long document stops for a cancelled query.
-BEGIN;
-SET LOCAL statement_timeout = '50ms';
-SELECT length(idempotency_fingerprint('POST', '/', '[' || repeat('[1e-7,"abcdefgh"],', 6000000) || '0]'));
-ROLLBACK;
+-- A long document stops for a cancelled query. PostgreSQL would raise the same error after the call, but only when setval has run.
+CREATE TEMPORARY SEQUENCE returned;
+SELECT setval('returned', length(idempotency_fingerprint('POST', '/',
+  CASE WHEN pg_cancel_backend(pg_backend_pid()) THEN convert_to('[' || repeat('[1e-7,"abcdefgh"],', 20000) || '0]', 'UTF8') END)));
+SELECT is_called FROM returned;
 DROP FUNCTION begin_with;
