@@ -51,7 +51,7 @@ export default typescript.config(
   {
     // These scripts have functions that run in a browser.
     files: [
-      'tests/{support/browser,conformance/forms,docs/shop,docs/site,docs/client_browser}.mjs',
+      'tests/{support/browser,conformance/forms,docs/shop,docs/client_browser}.mjs',
       'client/examples/{client,recipes/offline_writes}.mjs',
     ],
     languageOptions: { globals: globals.browser },

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Writes what the pages show of the product itself, or says what of it is stale: the SQL reference, the settings, and the
-# diagrams. It also takes the picture of the shop, which it cannot compare. Called by make codegen and make codegen-check, after make build.
+# diagrams. Called by make codegen and make codegen-check, after make build.
 #
-#   generated.sh write|check
+#   run.sh write|check
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-case ${1:-} in write | check) [ $# = 1 ] ;; *) false ;; esac || { sed -n '5s/^#   /usage: docs\/site\//p' "$0" >&2; exit 2; }
+case ${1:-} in write | check) [ $# = 1 ] ;; *) false ;; esac || { sed -n '5s/^#   /usage: docs\/generate\//p' "$0" >&2; exit 2; }
 work=$(mktemp -d)
 chmod 755 "$work"
 cluster=$work/pg
@@ -19,7 +19,7 @@ mkdir -p "$work/docs/diagrams"
 
 conninfo=$(tests/support/cluster.sh start "$cluster")
 migrations/migrate up "$conninfo" >/dev/null
-docs/site/reference.py "$conninfo" "$work/docs"
+docs/generate/reference.py "$conninfo" "$work/docs"
 for diagram in docs/diagrams/*.dot; do
   # The hash of the source is in the picture, since versions of dot place things differently.
   { dot -Tsvg "$diagram" | sed 's/[[:space:]]*$//'; echo "<!-- $(sha256sum <"$diagram" | cut -c1-64) -->"; } >"$work/${diagram%.dot}.svg"
@@ -44,5 +44,4 @@ while IFS= read -r file; do
     stale=1
   fi
 done < <(cd "$work" && find docs -type f | sort)
-[ "$1" = check ] || tests/docs/shop.sh docs/shop.png
 exit "$stale"

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Fills the generated parts of docs/sql.md and docs/configuration.md from the catalogs.
 
-Called by docs/site/generated.sh: reference.py CONNINFO FOLDER
+Called by docs/generate/run.sh: reference.py CONNINFO FOLDER
 The database holds the extension and the migrations.
 """
 import json
