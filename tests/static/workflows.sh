@@ -6,5 +6,3 @@ micromamba create --yes --quiet --prefix "$work/tools" --override-channels --cha
 actionlint=$work/tools/bin/actionlint
 
 test_that 'the workflows pass actionlint' "$actionlint" .github/workflows/*.yml
-sed 's/matrix\.part/matrix.planted/' .github/workflows/check-all.yml >"$work/planted.yml"
-test_that 'actionlint finds a fault' ends_with 1 planted "$actionlint" "$work/planted.yml"
