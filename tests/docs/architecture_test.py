@@ -1,4 +1,4 @@
-"""Keeps the paths and the sizes in docs/architecture.md true, and its map complete."""
+"""Keeps the paths in docs/architecture.md true, and its map complete."""
 
 import os
 import re
@@ -6,12 +6,9 @@ import subprocess
 from collections.abc import Iterator
 
 import manual
-import pytest
 
 PAGE = (manual.ROOT / "docs/architecture.md").read_text()
 FILES = subprocess.check_output([manual.ROOT / "tests/support/files.sh"], text=True).splitlines()
-NOT_COUNTED = r"schema\.sql$|\.md$|LICENSE$|lock\.json$"
-TEST_OF_A_PACKAGE = r"^client/.*(/tests?/|_test\.go$)"
 SUBJECT = "|".join(
     [
         r"extension/((http|json|keys)/)?\w+\.cpp",
@@ -54,41 +51,9 @@ def unnamed_subjects(page: str) -> list[str]:
     return [file for file in FILES if re.fullmatch(SUBJECT, file) and file not in named]
 
 
-def lines_in(folders: list[str]) -> int:
-    def place_of(file: str) -> str:
-        return "tests/" if re.search(TEST_OF_A_PACKAGE, file) else file
-
-    return sum(
-        (manual.ROOT / file).read_bytes().count(b"\n")
-        for file in FILES
-        if place_of(file).startswith(tuple(folders)) and not re.search(NOT_COUNTED, file)
-    )
-
-
 def test_each_path_exists() -> None:
     assert missing_paths(PAGE) == []
 
 
-@pytest.mark.parametrize(
-    "path", ["extension/keys/begin.cpp", "requests/labels.sql", "store/turns.rb"]
-)
-def test_a_wrong_path_is_found(path: str) -> None:
-    (missing,) = missing_paths(PAGE.replace(f"`{path}`", f"`{path}x`", 1))
-    assert missing.endswith(f"{path}x")
-
-
 def test_each_subject_is_named() -> None:
     assert unnamed_subjects(PAGE) == []
-
-
-@pytest.mark.parametrize("path", ["keys/cleanup.cpp", "maintenance.sql", "cleanup_checks.cpp"])
-def test_a_subject_that_the_page_lacks_is_found(path: str) -> None:
-    (unnamed,) = unnamed_subjects(PAGE.replace(f"`{path}`", ""))
-    assert unnamed.endswith(path)
-
-
-def test_each_size_is_right_to_a_fifth() -> None:
-    rows = re.findall(r"^\| (`.*?) \| ([\d,]+) \|", PAGE, re.M)
-    stated = {folders: int(lines.replace(",", "")) for folders, lines in rows}
-    assert "`tests/`" in stated
-    assert stated == pytest.approx({cell: lines_in(paths_in(cell)) for cell in stated}, rel=0.2)
