@@ -1,4 +1,4 @@
-# The C++ tests. What make check does not run is not a part of "all"; its suite builds it.
+# The C++ tests, and the programs that the suites in tests/suites need.
 find_package(GTest CONFIG REQUIRED)
 idempotency_require_library(httplib httplib::httplib cpp-httplib)
 
@@ -60,8 +60,10 @@ if(TARGET idempotency-verify) # it needs Boost
   add_dependencies(installed idempotency-verify)
 endif()
 
-add_custom_target(tests_of_make_test)
-add_dependencies(tests_of_make_test unit_tests integration_tests conformance_tests idempotency-openapi)
+# What the Makefile builds for the chosen suites. Several targets would be built one after the other.
+add_custom_target(suite_programs)
+separate_arguments(programs UNIX_COMMAND "$ENV{SUITE_PROGRAMS}")
+add_dependencies(suite_programs idempotency ${programs})
 
 # make check-crash
 file(GLOB crash_sources CONFIGURE_DEPENDS faults/crash/*.cpp)

@@ -1,4 +1,4 @@
-# Runs the four jobs of .ci/run side by side, for each pull request and each push to main.
+# Runs the two halves of .ci/run side by side, for each pull request and each push to main.
 name: check
 
 on:
@@ -18,7 +18,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [cpp, server, packages, tools]
+        goal: [check, check-parts]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
@@ -34,17 +34,12 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends ca-certificates git make procps
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # For the newest PostgreSQL, which Debian 12 lacks.
-      - uses: mamba-org/setup-micromamba@v2
-        if: matrix.job == 'server'
-        with:
-          init-shell: none
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
           # The tests of updates take the earlier releases from their commits.
           fetch-depth: 0
-      - run: .ci/run ${{ matrix.job }}
+      - run: make ${{ matrix.goal }} WERROR=1
 
   # The README's two commands on other machines. Neither of these jobs has run yet.
   macos:

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Which lines of core, library, tools and extension the tests reach: everything is built with --coverage, in a folder of its own, and the suites
 # run against it. Prints a table, then a line per part; a part under 90 percent has failed.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh gcovr

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 """Runs the programs in client/examples/recipes against a real server, Redis and an MCP client, and kills them at the worst moments. Prints a line per recipe.
-Called by tests/run.sh."""
+Called by make check-recipes."""
 import concurrent.futures
 import datetime
 import http.server
@@ -206,7 +206,7 @@ def receive_webhooks(folder, db):
 
 def consume_a_queue(folder, db):
     import redis
-    # With a title of its own, Redis overwrites the mark by which tests/run.sh finds it after a failure.
+    # With a title of its own, Redis overwrites the mark by which tests/suites/supervise.sh finds it after a failure.
     server = subprocess.Popen(["redis-server", "--port", "0", "--unixsocket", str(folder / "redis"), "--dir", str(folder), "--save", "", "--set-proc-title", "no"],
                               stdout=subprocess.DEVNULL)
     queue = redis.Redis(unix_socket_path=str(folder / "redis"))

@@ -225,13 +225,3 @@ def test_a_throw_away_server_gets_a_locale_on_macos(monkeypatch: pytest.MonkeyPa
     monkeypatch.delenv("LC_ALL", raising=False)
     command = [str(ROOT / "tests/support/cluster.sh"), "as", "/", "printenv", "LC_ALL"]
     assert subprocess.check_output(command, text=True) == "C\n"
-
-
-def test_make_check_refuses_a_server_without_pg_cron(machine: Machine) -> None:
-    machine.add("pg_config", f"echo {machine.folder}")
-    environment = {**os.environ, "PG_CONFIG": str(machine.folder / "pg_config")}
-    result = subprocess.run(
-        [ROOT / "tests/run.sh", "cron"], env=environment, capture_output=True, text=True
-    )
-    assert result.returncode == 2
-    assert "needs the extension pg_cron" in result.stderr

@@ -52,7 +52,10 @@ def environment(decoy_port: str, tmp_path: Path) -> dict[str, str]:
     }
 
 
-@pytest.mark.parametrize("command", ["client/examples/demo.sh", "tests/run.sh isolation"])
+@pytest.mark.parametrize(
+    "command",
+    ["client/examples/demo.sh", "tests/suites/supervise.sh 900 tests/regress/run.sh regress setup"],
+)
 def test_the_users_server_is_left_alone(command: str, environment: dict[str, str]) -> None:
     # With a terminal, the demo would go on to serve the shop.
     subprocess.run(

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Installs under two prefixes and builds a program on what is there, with CMake and with pkg-config. Prints a line per test.
-# Called by tests/run.sh.
 . "$(dirname "$0")/../support/lib.sh"
 
 # This build is configured, linked and installed anew. Its sources were compiled for the other suites already.

@@ -36,7 +36,7 @@ check_library() {
   for target in idempotency{,_protocol} idempotency-{doctor,fingerprint,openapi,verify}; do
     test_that "$target links for macOS" cmake --build "$work/build" --target "$target"
   done
-  for target in orders_server tests_of_make_test; do
+  for target in orders_server {unit,integration,conformance}_tests; do
     test_that "$target compiles for macOS" cmake --build "$work/build" --target "$target" -- -k
   done
 }

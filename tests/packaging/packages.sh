@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the Debian packages, asks lintian, and installs and uses them in a fresh chroot of this machine's release.
-# Called by tests/run.sh, as root. Tests what is committed.
+# It needs root. Tests what is committed.
 . "$(dirname "$0")/../support/lib.sh"
 
 [ "$(id -u)" = 0 ] || { echo 'this suite makes a chroot, which takes root; run: sudo make check-packages' >&2; exit 2; }

@@ -73,7 +73,7 @@ def test_make_demo(machine: Path) -> None:
 
 def test_make_test(machine: Path) -> None:
     _, test = commands_of("readme-demo")
-    assert as_user(machine, f"{ACTIVATE} && {test}").endswith(" passed, 0 failed\n")
+    assert "100% tests passed" in as_user(machine, f"{ACTIVATE} && {test}")
 
 
 def test_nothing_was_installed_into_the_environment(machine: Path) -> None:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The product's sources under clang-tidy (.clang-tidy says what it looks for) and cppcheck. Prints a line per source, then one for cppcheck.
-# Called by make check-analyze and tests/run.sh; with names of sources, clang-tidy looks at these alone.
+# Called by make check-analyze; with names of sources, clang-tidy looks at these alone.
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh clang-tidy cppcheck

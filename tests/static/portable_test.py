@@ -168,8 +168,7 @@ def faults_of(script: str, functions: set[str]) -> list[str]:
 
 
 def scripts_of_make_test() -> list[str]:
-    table = (ROOT / "tests/suites.txt").read_text()
-    return sorted(set(re.findall(r"^\S+ +test +\d+ .*?(\S+\.sh)", table, re.M)))
+    return sorted(set(re.findall(r"\S+\.sh", (ROOT / "tests/suites/quick.cmake").read_text())))
 
 
 SCRIPTS = [
@@ -179,7 +178,7 @@ SCRIPTS = [
     *(f"migrations/{path.name}" for path in sorted(ROOT.glob("migrations/*.sh"))),
     "sql/script.sh",
     "tests/support/release.sh",
-    "tests/run.sh",
+    "tests/suites/supervise.sh",
     *(f"tests/support/{name}.sh" for name in "cluster how_to_install lib missing packages".split()),
     *scripts_of_make_test(),
 ]

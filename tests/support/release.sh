@@ -2,7 +2,6 @@
 # Takes earlier releases from git, for the tests of updates. releases.txt has their commits.
 #
 #   release.sh versions                         prints the number of each release
-#   release.sh available                        tells by its exit status whether git has their commits
 #   release.sh unpack VERSION FOLDER [PATH...]  writes the files of a release into FOLDER
 #   release.sh portable VERSION                 prints a psql script with its SQL-only installation
 #   release.sh offer CLUSTER                    lets that server of cluster.sh create each version of the extension
@@ -50,7 +49,6 @@ offer() { # CLUSTER
 
 case ${1:-}:$# in
   versions:1) cut -d ' ' -f 1 "$releases" ;;
-  available:1) [ -e "$root/.git" ] && cut -d ' ' -f 2 "$releases" | git -C "$root" rev-list --no-walk --stdin &>/dev/null ;;
   unpack:[12]) usage ;;
   unpack:*) unpack "${@:2}" ;;
   portable:2 | offer:2) "$1" "$2" ;;

@@ -102,7 +102,7 @@ def second(consumer_of: Callable[..., Consumer], variant: str, database: object)
 @pytest.fixture
 def queue() -> Iterator[redis.Redis]:
     with tempfile.TemporaryDirectory() as folder:
-        # With its own title, Redis would overwrite the mark by which tests/run.sh finds it.
+        # With its own title, Redis would overwrite the mark by which supervise.sh finds it.
         options = ["--port", "0", "--unixsocket", "redis", "--save", "", "--set-proc-title", "no"]
         with subprocess.Popen(["redis-server", *options], cwd=folder) as server:
             client = redis.Redis(unix_socket_path=f"{folder}/redis")

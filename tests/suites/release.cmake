@@ -1,0 +1,114 @@
+# What make check-candidate adds to .ci/run: other servers and platforms, analysis, and the rest of the manual. These
+# suites need root and micromamba.
+
+# Both installations pass the SQL tests on PostgreSQL 16 to 19, and make installcheck passes twice.
+suite(servers.16 SECONDS 360 BUILDS extension INSTALLS @pytest RUNS tests/packaging/servers.sh 16)
+suite(servers.17 SECONDS 360 BUILDS extension INSTALLS @pytest RUNS tests/packaging/servers.sh 17)
+suite(servers.18 SECONDS 200 BUILDS extension INSTALLS @pytest RUNS tests/packaging/servers.sh 18)
+suite(servers.19 SECONDS 940 BUILDS extension INSTALLS @pytest RUNS tests/packaging/servers.sh 19)
+
+# The extension, the library and the tools link for macOS on arm64. The fingerprint vectors and some SQL tests pass
+# for Linux on arm64, under qemu.
+suite(macos.extension SECONDS 26 BUILDS extension INSTALLS @macos RUNS tests/packaging/macos.sh extension)
+suite(macos.library SECONDS 400 INSTALLS @cpp @macos RUNS tests/packaging/macos.sh library)
+suite(arm64 SECONDS 300 INSTALLS @arm64 RUNS tests/packaging/arm64.sh)
+
+# On a fresh machine, each command of the README works, also without root, and so do the Debian packages. Each package
+# installs from a git URL.
+suite(first_hour SECONDS 900 BUILDS extension INSTALLS @pytest RUNS tests/packaging/first_hour.sh)
+suite(without_root SECONDS 480 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/packaging/without_root_test.py)
+suite(packages SECONDS 900 BUILDS extension INSTALLS @pytest RUNS tests/packaging/packages.sh)
+suite(anywhere SECONDS 790 BUILDS extension INSTALLS @services @orders @headers RUNS tests/packaging/anywhere.sh)
+
+# The tests reach nine tenths of the extension, the library and the tools. Static analysis, a short fuzzing run and
+# the sanitizers find nothing.
+suite(coverage SECONDS 1080 BUILDS extension INSTALLS @everything RUNS tests/coverage/run.sh)
+suite(analyze SECONDS 1080 BUILDS extension INSTALLS @everything RUNS tests/static/analyze.sh)
+suite(fuzz SECONDS 150 INSTALLS @cpp RUNS tests/faults/fuzz/run.sh 20)
+suite(sanitizers.client SECONDS 1490 BUILDS extension INSTALLS @cpp @boost @headers @protocol @frameworks
+  RUNS tests/faults/sanitize.sh client)
+
+# Each allocation and each call of the server can fail. Random sessions leave no second effect, no lock and no broken
+# index.
+suite(anomalies SECONDS 240 BUILDS extension extension_anomalies INSTALLS @pytest @headers
+  RUNS tests/faults/anomalies/run.sh)
+suite(sessions SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/faults/sessions.py)
+suite(portable_sessions SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/faults/sessions.py 60 portable)
+
+# No way of using a key takes over 5 percent more instructions than recorded, relative to SQL by hand. No request body
+# takes a service with the options of the first examples to 400 MB.
+suite(instructions SECONDS 240 BUILDS extension INSTALLS @valgrind RUNS tests/bench/instructions.sh check)
+suite(bodies SECONDS 600 BUILDS extension INSTALLS @services
+  RUNS tests/faults/bodies.sh express,hono,flask,django,fastapi,rails)
+
+# The last release's services work with this database, its responses are ours, and the first examples of its manual
+# work.
+suite(upgrade.last_release SECONDS 166 BUILDS extension INSTALLS @services @headers
+  RUNS tests/operations/upgrade/last_release.sh)
+suite(responses SECONDS 62 BUILDS extension INSTALLS @pytest @headers RUNS tests/regress/beside_last_release.sh)
+suite(last_release.cpp SECONDS 185 BUILDS extension installed INSTALLS @services @adapters @cron @headers
+  RUNS tests/docs/last_release.sh cpp)
+suite(last_release.packages SECONDS 64 BUILDS extension INSTALLS @services RUNS tests/docs/last_release.sh packages)
+suite(last_release.middleware SECONDS 150 BUILDS extension INSTALLS @protocol
+  RUNS tests/docs/last_release.sh middleware)
+
+# A version can be begun, frozen and recorded.
+suite(versioning SECONDS 26 INSTALLS @pytest @node @headers RUNS ${pytest} tests/operations/release_test.py)
+
+# The examples for the packages, the recipes and the functions for other languages work, and so does the demo in a
+# browser.
+suite(examples.packages SECONDS 131 BUILDS extension INSTALLS @services RUNS tests/docs/packages.sh)
+suite(recipes SECONDS 47 BUILDS extension INSTALLS @pytest @node @frameworks @redis RUNS tests/docs/recipes.py)
+suite(recipes.messages SECONDS 37 BUILDS extension INSTALLS @pytest @node @frameworks @redis
+  RUNS ${pytest} tests/docs/messages)
+suite(recipes.postgrest SECONDS 46 BUILDS extension INSTALLS @pytest RUNS tests/docs/postgrest.py)
+suite(middleware.messages SECONDS 57 BUILDS extension INSTALLS @protocol @redis
+  RUNS env CONSUMERS=go_pgx,go_native,java ${pytest} tests/docs/messages -k portable)
+suite(languages SECONDS 200 BUILDS extension INSTALLS @services RUNS tests/docs/languages.sh)
+suite(shop SECONDS 60 BUILDS extension orders_server INSTALLS @pytest @browser RUNS tests/docs/shop.sh)
+
+# The page Production works after each installation: keys are deleted, a dump restores, a service drains, and the
+# request of a killed service is settled. Keys survive replication and a failover.
+suite(production SECONDS 69 BUILDS extension INSTALLS @services @cron RUNS ${pytest} tests/docs/production_test.py)
+suite(production.incident SECONDS 12 BUILDS extension INSTALLS @pytest @frameworks
+  RUNS ${pytest} tests/docs/incident_test.py)
+suite(production.shutdown SECONDS 92 BUILDS extension INSTALLS @services
+  RUNS ${pytest} tests/docs/shutdown_test.py -k "not golang and not java")
+suite(middleware.go_shutdown SECONDS 16 BUILDS extension INSTALLS @protocol
+  RUNS ${pytest} tests/docs/shutdown_test.py -k golang)
+suite(middleware.java_shutdown SECONDS 160 BUILDS extension INSTALLS @protocol
+  RUNS ${pytest} tests/docs/shutdown_test.py -k java)
+suite(transfer SECONDS 60 BUILDS extension INSTALLS @pytest @cron RUNS tests/operations/transfer/run.sh)
+
+# The libraries work with a database in SQL_ASCII.
+file(STRINGS ../conformance/apps/encoding_rules encoding_rules)
+suite(across.encodings SECONDS 29 BUILDS extension INSTALLS @services
+  RUNS env ENCODING=SQL_ASCII tests/conformance/apps/run.sh flask,django,fastapi,rails,express ${encoding_rules})
+suite(middleware.encodings SECONDS 13 BUILDS extension INSTALLS @protocol
+  RUNS env ENCODING=SQL_ASCII tests/conformance/apps/run.sh go,java ${encoding_rules})
+
+# Go and Java recover from failovers. Each library waits for a stalled standby, a locked table and a slow trigger.
+suite(middleware.failover SECONDS 115 BUILDS extension INSTALLS @protocol
+  RUNS tests/conformance/apps/run.sh --failover go,java)
+suite(slow_server.cpp SECONDS 370 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
+  RUNS tests/conformance/stage/run.sh slow)
+suite(slow_server.libpqxx SECONDS 410 BUILDS extension idempotency_protocol INSTALLS @protocol @adapters
+  RUNS tests/libpqxx/run.sh slow)
+suite(slow_server.packages SECONDS 620 BUILDS extension INSTALLS @services
+  RUNS tests/conformance/apps/run.sh --slow-server express,flask,django,fastapi,rails)
+suite(slow_server.middleware SECONDS 530 BUILDS extension INSTALLS @protocol
+  RUNS tests/conformance/apps/run.sh --slow-server go,go_pq,go_atomic,go_atomic_pq,go_atomic_pgxpool,java,spring_atomic)
+
+# Further frameworks and drivers conform, mostly with the functions in PL/pgSQL. drogon.oldest runs on Debian 13.
+suite(more_node.protocol SECONDS 90 BUILDS extension INSTALLS @protocol @node
+  RUNS env INSTALLATION=portable tests/conformance/apps/run.sh express,express_4,fastify,hono,hono_middleware,koa,nest)
+suite(more_node.apps SECONDS 90 BUILDS extension INSTALLS @protocol @node RUNS client/node/test/apps/run.sh)
+suite(next SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS tests/conformance/apps/run.sh next)
+suite(prisma SECONDS 60 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/prisma.sh)
+suite(more_python SECONDS 90 BUILDS extension INSTALLS @protocol @frameworks
+  RUNS env INSTALLATION=portable tests/conformance/apps/run.sh django,django_atomic,flask,fastapi)
+suite(more_rails SECONDS 90 BUILDS extension INSTALLS @protocol @rails
+  RUNS env INSTALLATION=portable tests/conformance/apps/run.sh rails)
+suite(more_middleware SECONDS 60 BUILDS extension INSTALLS @protocol
+  RUNS env INSTALLATION=portable tests/conformance/apps/run.sh go_pq,go_atomic_pq,go_atomic_pgxpool,java)
+suite(drogon.oldest SECONDS 750 BUILDS extension INSTALLS @pytest RUNS tests/drogon/run.sh trixie)
