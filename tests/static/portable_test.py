@@ -207,8 +207,9 @@ def test_makefile_needs_only_make_3_81(name: str) -> None:
 
 
 @pytest.mark.parametrize("goal", ["demo", "test", "install"])
-def test_recipes_are_portable(goal: str) -> None:
-    command = ["make", "--silent", "--dry-run", "--always-make", "JOBS=1", goal]
+def test_recipes_are_portable(goal: str, tmp_path: Path) -> None:
+    variables = ["JOBS=1", f"BUILD={tmp_path}"]
+    command = ["make", "--silent", "--dry-run", "--always-make", *variables, goal]
     environment = {**os.environ, "MAKEFLAGS": ""}
     recipes = subprocess.check_output(command, cwd=ROOT, env=environment, text=True)
     # PGXS calls the compilers that have built the server, such as x86_64-linux-gnu-gcc.
