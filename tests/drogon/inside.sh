@@ -8,7 +8,7 @@
 . tests/conformance/slow_server.sh
 [ $# -ge 2 ] || { sed -n '5,6s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
 program=$1 folder=$build/drogon
-export PYTHONPATH=tests/conformance/protocol:tests/support:tests/vectors PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH=tests/conformance/protocol:tests/support PYTHONDONTWRITEBYTECODE=1
 
 targets=("$program")
 [[ " $* " != *' page '* ]] || targets+=(shop)

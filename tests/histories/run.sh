@@ -7,7 +7,7 @@
 
 histories=$(realpath -m "${HISTORIES:-$work/histories}")
 mkdir -p "$histories"
-export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/support:tests/vectors PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
+export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/support PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 
 record() { # WAY [COMMAND...]: on servers of its own
   local folder=$work/$1 conninfo command=("${@:2}") options=() proxy port cluster
@@ -15,10 +15,10 @@ record() { # WAY [COMMAND...]: on servers of its own
   chmod 755 "$folder"
   conninfo=$(tests/support/cluster.sh start "$folder/p" -c shared_buffers=64MB)
   ln -s "$folder/p" "$folder/db"
-  if [[ $1 == portable || $1 == at_most_once_broken || $1 == own_broken_resolve ]]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
+  if [[ $1 == portable || $1 == *_broken* ]]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file client/examples/orders/schema.sql \
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa')"
-  [ "$1" != at_most_once_broken ] || sql "$conninfo" "$mark_that_does_nothing"
+  [[ $1 != *_broken ]] || sql "$conninfo" "$mark_that_does_nothing"
   [ "$1" != own_broken_resolve ] || sql "$conninfo" "$resolve_that_overwrites"
   # The proxy cuts connections when a handler asks for that, and silences them. It complains whenever the server is down.
   PGHOST=$folder/db start_protocol_proxy 2>"$folder/proxy.log"
@@ -47,27 +47,21 @@ history() { # WAY [COMMAND...]
     *) in_one_transaction=$1 ;;
   esac
 }
-# The reference library with a watcher that commits without the mark.
-broken_history() {
-  cp -r "$reference" "$work/broken"
-  sed -i 's/has_marked = self._mark_in(connection)/has_marked = False/' "$work/broken/watcher.py"
-  histories=$work record own_broken "$work/broken/service.py" ''
-  test_that 'a library without the mark is found' ends_with 1 '^not ok' tests/histories/judge.py "$work/own_broken.jsonl"
-}
-# AtMostOnce on a database that forgets the mark. A retry then overtakes the slow handler, and both write.
+# A database that forgets the mark. A retry then overtakes the slow handler, and both write.
 mark_that_does_nothing='CREATE OR REPLACE FUNCTION idempotency_mark(principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
   RETURNS boolean RETURN true'
-history_with_duplicates() {
-  local file=$work/at_most_once_broken.jsonl key
-  histories=$work record at_most_once_broken "$build/tests/stage_service" ''
+history_with_duplicates() { # WAY COMMAND...
+  local file=$work/$1.jsonl key
+  histories=$work record "$@"
   key=$(grep --max-count=1 '"effects": .*,' "$file" | cut -d '"' -f 4)
-  test_that 'a duplicate write behind AtMostOnce is found' ends_with 1 "${key:-no key has two effects}" tests/histories/judge.py "$file"
+  test_that "$1: a duplicate write is found" ends_with 1 "${key:-no key has two effects}" tests/histories/judge.py "$file"
 }
 # An idempotency_resolve that also takes a completed key.
 resolve_that_overwrites="DO \$\$ BEGIN EXECUTE replace(pg_get_functiondef('idempotency_resolve'::regproc),
   'IF refusal IS NOT NULL', 'IF refusal IS NOT NULL AND (held.state IN (''finished'', ''settled'')) IS NOT TRUE'); END \$\$"
 history_with_overwritten_responses() {
-  histories=$work record own_broken_resolve "$reference/service.py" ''
+  choose_service express 64
+  histories=$work record own_broken_resolve "${service[@]}"
   test_that 'a resolve that overwrites a completed key is found' ends_with 1 settled tests/histories/judge.py "$work/own_broken_resolve.jsonl"
 }
 
@@ -76,11 +70,10 @@ of_service() { # WAY SERVICE
   history "$1" "${service[@]}"
 }
 
-reference=tests/conformance/protocol/reference
 every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
-every_way+=' own_reference own_broken own_broken_resolve own_node own_django own_rails own_libpqxx at_most_once at_most_once_broken'
+every_way+=' own_broken own_broken_resolve own_node own_django own_rails own_libpqxx at_most_once at_most_once_broken'
 every_way+=' at_most_once_go at_most_once_java go_atomic spring_atomic'
-if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_reference at_most_once}; fi
+if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_node at_most_once}; fi
 in_one_transaction='' with_own_commits='' marking_first='' counts=()
 for way in ${ways/#all/$every_way}; do
   case $way in
@@ -94,10 +87,12 @@ for way in ${ways/#all/$every_way}; do
     python) of_service python flask ;;
     fastify | hono | django | own_django | fastapi | rails | own_rails | go_atomic | spring_atomic) of_service "$way" "${way#own_}" ;;
     at_most_once_go | at_most_once_java) of_service "$way" "${way##*_}" ;;
-    own_reference) history own_reference "$reference/service.py" '' ;;
-    own_broken) broken_history ;;
+    own_broken)
+      choose_service express 64
+      history_with_duplicates "$way" "${service[@]}"
+      ;;
     own_broken_resolve) history_with_overwritten_responses ;;
-    at_most_once_broken) history_with_duplicates ;;
+    at_most_once_broken) history_with_duplicates "$way" "$build/tests/stage_service" '' ;;
     *) echo "there is no client $way: $every_way, or all" >&2 && exit 2 ;;
   esac
 done

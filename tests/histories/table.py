@@ -18,7 +18,6 @@ CLIENTS = {
     "node": "Express",
     "python": "Flask",
     "fastapi": "FastAPI",
-    "reference": "Reference library",
 }
 COLUMNS = [
     "requests",

@@ -12,7 +12,7 @@
 . tests/conformance/slow_server.sh
 . tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
-export PYTHONPATH=tests/vectors:tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
+export PYTHONPATH=tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
 
 case $mode in
   extension) chosen='not (cut_at and not success)' ;;

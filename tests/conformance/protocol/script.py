@@ -16,7 +16,6 @@ def script(
     status: int = 201,
     headers: Headers = JSON,
     body: bytes | None = None,
-    resource_id: str | None = None,
 ) -> str:
     return json.dumps(
         {
@@ -24,7 +23,6 @@ def script(
             "status": status,
             "headers": headers,
             "body": None if body is None else body.hex(),
-            "resource_id": resource_id,
         }
     )
 

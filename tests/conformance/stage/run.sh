@@ -14,7 +14,7 @@
 . tests/conformance/slow_server.sh
 here=tests/conformance/stage
 protocol=tests/conformance/protocol
-export PYTHONPATH=tests/vectors:$protocol PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH=$protocol PYTHONDONTWRITEBYTECODE=1
 
 case ${1:-both} in
   both | protocol | once | failover | slow | random | sanitizers) ;;

@@ -4,7 +4,7 @@
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/citus/cluster.sh
 program=tests/conformance/protocol
-export PYTHONPATH=tests/vectors PYTHONDONTWRITEBYTECODE=1
+export PYTHONDONTWRITEBYTECODE=1
 
 start_citus
 new_citus_database test

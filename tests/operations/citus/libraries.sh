@@ -2,19 +2,19 @@
 # Runs the tests of libraries.py against each library, with the keys and the effects on the workers. Prints a line per test.
 # It starts a cluster of its own.
 #
-#   PG_CONFIG=... libraries.sh [reference|express|django|flask|fastapi|rails|stage|libpqxx ...]    with Citus installed for PG_CONFIG
+#   PG_CONFIG=... libraries.sh [express|django|flask|fastapi|rails|stage|libpqxx ...]    with Citus installed for PG_CONFIG
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/conformance/apps/services.sh
 . tests/operations/citus/cluster.sh
 . tests/libpqxx/compile.sh
 protocol=tests/conformance/protocol
-export PYTHONPATH=tests/vectors:$protocol PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH=$protocol PYTHONDONTWRITEBYTECODE=1
 
 usage() { sed -n '5s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
 has_citus || usage
-[ $# != 0 ] || set -- reference express django flask fastapi rails stage libpqxx
+[ $# != 0 ] || set -- express django flask fastapi rails stage libpqxx
 for library; do
-  [[ $library =~ ^(reference|express|django|flask|fastapi|rails|stage|libpqxx)$ ]] || usage
+  [[ $library =~ ^(express|django|flask|fastapi|rails|stage|libpqxx)$ ]] || usage
 done
 
 start_citus
@@ -57,7 +57,6 @@ survives_the_arrival_of_citus() { # COMMAND...
 
 for library; do
   case $library in
-    reference) conforms "$protocol/reference/service.py" "$proxied" ;;
     stage) conforms "$build/tests/stage_service" "$proxied" ;;
     libpqxx)
       compile_object tests/libpqxx/data_layer.cpp "$work/data_layer.o" -O0

@@ -133,7 +133,7 @@ class Script:
 
     def _run(self, is_between_steps, do, text, actions):
         if do == "sql" and is_between_steps:
-            # As in the reference service. The package would let it commit by itself.
+            # The rules expect a refusal here, but the package would let it commit by itself.
             raise RuntimeError("this handler has statements only in its steps")
         if do == "query":
             return [str(self.execute(text))]

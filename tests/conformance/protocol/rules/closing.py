@@ -102,11 +102,6 @@ def page_without_an_effect_leaves_the_key_free(t: Trial) -> None:
     expect_fresh(t.post(body=b'{"corrected": true}'))
 
 
-@rule("has_effect")
-def page_after_an_outside_effect_is_replayed(t: Trial) -> None:
-    post_twice(t, script(status=200, headers=HTML, body=b"<p>Sent"), 200, "/outside")
-
-
 @rule()
 def redirect_keeps_its_write(t: Trial) -> None:
     for response in post_twice(t, script(write(), status=303, headers=THANKS, body=b""), 303):
@@ -188,13 +183,6 @@ def location_is_made_from_the_id_in_the_body(t: Trial) -> None:
     handler = script(write(), body=json.dumps({"id": order}).encode())
     for response in post_twice(t, handler, 201, "/location"):
         expect(response.header("Location"), f"/orders/{order}", "Location")
-
-
-@rule("resource_id")
-def handler_can_name_the_resource(t: Trial) -> None:
-    order = new_key()
-    t.post(script(write(), resource_id=order))
-    expect(t.stored("resource_id::text"), order, "resource_id")
 
 
 @rule("secrets")

@@ -110,13 +110,6 @@ def ignored_field_does_not_count(t: Trial) -> None:
     expect_reuse(t.post(ORDER, "/ignore", body=b'{"sku": "B", "sent_at": 1}'))
 
 
-@rule("older_fingerprints")
-def key_with_an_older_fingerprint_is_replayed(t: Trial) -> None:
-    first = t.post(ORDER, "/older")
-    store_fingerprint(t, bytes(32))
-    expect_replay(t.post(ORDER, "/older"), first)
-
-
 @rule_for_both("added_ignored_fields", "proxy", routes=IGNORING)
 def hash_of_ignored_fields_stays_out_of_the_database(t: Trial, route: str) -> None:
     t.expect_proxy(route)
