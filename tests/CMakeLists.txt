@@ -65,11 +65,6 @@ add_custom_target(suite_programs)
 separate_arguments(programs UNIX_COMMAND "$ENV{SUITE_PROGRAMS}")
 add_dependencies(suite_programs idempotency ${programs})
 
-# make check-crash
-file(GLOB crash_sources CONFIGURE_DEPENDS faults/crash/*.cpp)
-add_test_program(crash_tests EXCLUDE_FROM_ALL ${crash_sources})
-add_dependencies(crash_tests orders_server)
-
 # make check-pool_exit
 add_executable(short_job faults/short_job.cpp)
 target_link_libraries(short_job PRIVATE idempotency Threads::Threads)

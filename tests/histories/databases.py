@@ -23,6 +23,13 @@ def cluster(*arguments: str) -> None:
     subprocess.run(["tests/support/cluster.sh", *arguments], stdout=subprocess.DEVNULL, check=True)
 
 
+def restart_immediately(folder: pathlib.Path) -> None:
+    """An immediate stop is a crash: the server finishes nothing, and has to recover."""
+    pg_ctl = f"{(folder / 'bindir').read_text().strip()}/pg_ctl"
+    files = [f"--pgdata={folder}/data", f"--log={folder}/log"]
+    cluster("as", str(folder), pg_ctl, *files, "--mode=immediate", "--wait", "restart")
+
+
 class Database(abc.ABC):
     def __init__(self, conninfo: str) -> None:
         self.conninfo = conninfo
@@ -77,11 +84,17 @@ class Replicated(Database):
         self.add_standby()
 
     def outages(self) -> list[Outage]:
-        return [("crashes of PostgreSQL", self.crash), ("promoted standbys", self.promote)]
+        return [
+            ("crashes of PostgreSQL", self.crash),
+            ("crashes of PostgreSQL", self.stop_and_start),
+            ("promoted standbys", self.promote),
+        ]
 
     def add_standby(self) -> None:
         self.standby = self.folder / next(self.names)
-        cluster("standby", str(self.standby), str(self.folder / "db"))
+        # By default, each crash of the primary would stall all commits for up to five seconds.
+        reconnect_soon = "wal_retrieve_retry_interval=100ms"
+        cluster("standby", str(self.standby), str(self.folder / "db"), "-c", reconnect_soon)
         # From here on, a client hears of a commit only after the standby has it.
         self.execute("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
         synchronous = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'"
@@ -91,6 +104,10 @@ class Replicated(Database):
         """The server ends all sessions and recovers if one of them is killed."""
         query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'"
         os.kill(self.execute(query), signal.SIGKILL)
+
+    def stop_and_start(self) -> None:
+        """Unlike after crash(), nothing listens for a while."""
+        restart_immediately((self.folder / "db").resolve())
 
     def promote(self) -> None:
         """An ended session may have committed without the standby, so that one has to catch up."""
@@ -185,15 +202,8 @@ class Citus(Database):
         self.workers = sorted(folder.glob("worker*"))
 
     def outages(self) -> list[Outage]:
-        kills = [functools.partial(self.kill, worker) for worker in self.workers]
+        kills = [functools.partial(restart_immediately, worker) for worker in self.workers]
         return [("killed workers", kill) for kill in 3 * kills]
-
-    @staticmethod
-    def kill(worker: pathlib.Path) -> None:
-        """An immediate stop is a crash: the worker finishes nothing, and has to recover."""
-        pg_ctl = f"{(worker / 'bindir').read_text().strip()}/pg_ctl"
-        files = [f"--pgdata={worker}/data", f"--log={worker}/log"]
-        cluster("as", str(worker), pg_ctl, *files, "--mode=immediate", "--wait", "restart")
 
     def may_still_commit(self) -> bool:
         """Citus finishes the prepared transactions of a killed worker in the background."""

@@ -15,6 +15,7 @@ resolve is final. A command that was refused changes nothing.
 
 A service that refuses everything would keep these rules. So after a failover, it also has to make
 progress: the probes, which are orders with new keys, have to end with a row of successes in time.
+And a key that is retried after the last fault has to get a final response.
 """
 import argparse
 import collections
@@ -369,6 +370,16 @@ def without_progress(lines: list[Line]) -> dict[str, list[Line]]:
     }
 
 
+def without_outcome(requests: dict[str, list[Line]]) -> dict[str, list[Line]]:
+    """The last retry of each key that gets no final response although the faults have ended."""
+    stuck = {}
+    for key, lines in requests.items():
+        retries = [line for line in lines if line.get("after_faults")]
+        if retries and "final" not in map(meaning, retries):
+            stuck[key] = retries[-1:]
+    return stuck
+
+
 def judge(lines: Iterable[Line]) -> dict[str, list[Line]]:
     """The keys whose history cannot be right, each with the smallest part of it."""
     requests: dict[str, list[Line]] = collections.defaultdict(list)
@@ -382,7 +393,7 @@ def judge(lines: Iterable[Line]) -> dict[str, list[Line]]:
         raise ValueError(
             "it has no line with the effects of some keys" if requests else "it has no request"
         )
-    return {
+    return without_outcome(requests) | {
         key: smallest_part(key, requests[key], effects[key])
         for key in effects
         if not is_right(requests[key], effects[key])

@@ -70,6 +70,12 @@ def handler_that_ran_again(history: History) -> None:
     history.insert(0, {**history[0], "sent": late, "received": late + 1, **failure})
 
 
+def key_that_stays_in_progress(history: History) -> None:
+    for line in history:
+        if line.get("after_faults"):
+            line.update(status=409, response='{"code": "request_in_progress"}', replay=False)
+
+
 def write_that_ran_again(history: History) -> None:
     history.insert(
         0,
@@ -181,7 +187,8 @@ FAULTS_OF_AN_OPERATOR: list[tuple[Callable[[History], None], Callable[[History],
     (second_effect_before_its_release, has_run_twice),
     (third_effect_after_one_release, has_run_twice),
 ]
-FAULTS: list[tuple[Callable[[History], None], bool]] = [  # with whether the key needs a success
+# Each with whether the key needs a success.
+FAULTS_OF_ANY_MODE: list[tuple[Callable[[History], None], bool]] = [
     (second_effect, True),
     (lost_effect, True),
     (effect_of_a_refusal, False),
@@ -191,10 +198,14 @@ FAULTS: list[tuple[Callable[[History], None], bool]] = [  # with whether the key
     (success_for_another_body, True),
     (refusal_of_the_same_body, True),
     (replay_before_the_first_request, True),
+]
+FAULTS_OF_ONE_TRANSACTION = [
+    *FAULTS_OF_ANY_MODE,
     (handler_that_ran_again, True),
+    (key_that_stays_in_progress, True),
 ]
 FAULTS_OF_OWN_COMMITS = [
-    *FAULTS[:-1],
+    *FAULTS_OF_ANY_MODE,
     (write_that_ran_again, True),
     (unknown_outcome_without_a_write, True),
 ]
@@ -223,7 +234,7 @@ def main() -> None:
     for line in lines:
         by_key.setdefault(line["key"], []).append(line)
     failed = False
-    faults, mode = FAULTS, ""
+    faults, mode = FAULTS_OF_ONE_TRANSACTION, ""
     if any("marks_first" in line for line in lines):
         faults, mode = FAULTS_OF_MARKING_FIRST, " with an early mark"
     elif any("own_commits" in line for line in lines):

@@ -11,13 +11,15 @@ process takes a key over from a slow handler in the other. With --marks-first, t
 each key before its handler runs, so that retry has to be refused. Both end with a failover to a
 standby that lags. With --operator, somebody releases and resolves keys meanwhile. With --citus, the
 service runs twice too, and workers are killed in place of the crash and the promotions. FOLDER has
-their clusters. With --proxy, an old primary also goes silent behind that proxy, and another one
-turns read-only.
+their clusters. With --proxy, connections are cut in the middle of a message, an old primary goes
+silent behind that proxy, and another one turns read-only. In one transaction, each key is retried
+once more after the last fault.
 """
 import argparse
 import collections
 import http.client
 import functools
+import itertools
 import json
 import os
 import pathlib
@@ -31,16 +33,18 @@ import time
 import uuid
 from typing import Any, Callable, Optional, Sequence
 
+import proxy
 import psycopg
 from databases import Citus, Database, Replicated
 from handlers import GATE_LOCK, LAST_GATE_LOCK, PRINCIPAL
 from handlers import is_in_steps, script_for, script_with_own_commits
-from harness import Wait
-from judge import RECOVERY_SECONDS, SUCCESSES_IN_A_ROW
+from harness import Wait, wait_until
+from judge import RECOVERY_SECONDS, SUCCESSES_IN_A_ROW, meaning
 from operators import Operator
 
 CLIENTS = 12
 LONGEST_STALL = 80  # seconds, which outlast each library's default deadline
+FEWEST_TEARS = 20  # in each direction
 PATH = "/api/v1/orders"
 # Most handlers succeed. The others take some time, refuse or fail after their write, or have a
 # conflict that will pass.
@@ -160,6 +164,8 @@ class Service:
         self.port = int(address[1])
 
     def kill(self) -> None:
+        if self.process.poll() is not None:
+            sys.exit(f"the service has ended by itself:\n{self.log.read_text(encoding='utf-8')}")
         os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
 
@@ -213,6 +219,7 @@ class Recorder:
         self.lock, self.is_over = threading.Condition(), False
         self.keys = [self.new_key() for _ in range(CLIENTS // 2)]
         self.old_keys: collections.deque[str] = collections.deque(maxlen=200)
+        self.used_keys: set[str] = set()
         self.seen: collections.Counter[str] = collections.Counter()
         self.threads = [
             threading.Thread(target=self.client, args=[send], daemon=True) for send in senders
@@ -303,6 +310,7 @@ class Recorder:
     def write(self, line: dict[str, Any]) -> None:
         with self.lock:
             self.file.write(json.dumps(line) + "\n")
+            self.used_keys.add(line["key"])
 
     def wait_for(self, requests: int) -> None:
         with self.lock:
@@ -359,18 +367,44 @@ def probe(recorder: Recorder, service: Service) -> None:
         successes = successes + 1 if response[0] == 201 else 0
 
 
-def fail_over_without_reset(
-    recorder: Recorder, database: Replicated, services: list[Service], proxy_port: int
-) -> None:
-    """The services get the timeouts that any application needs for this, and then stay alive."""
+def move_behind_proxy(services: list[Service], proxy_port: int) -> None:
+    """The services also get the timeouts that any application needs for a failover."""
     for service in services:
         service.kill()
         service.start(PGHOST="127.0.0.1", PGPORT=str(proxy_port), APPLICATION_TIMEOUT="2")
+
+
+def tear_message(proxy_port: int, direction: proxy.Direction) -> None:
+    """Cuts a connection in the middle of one of the next messages."""
+    before = proxy.call(proxy_port, "count")["tears"]
+    proxy.call(proxy_port, "tear", direction=direction, message=random.randint(1, 200))
+    wait_until(lambda: proxy.call(proxy_port, "count")["tears"] > before, "a message is torn")
+
+
+def fail_over_without_reset(
+    recorder: Recorder, database: Replicated, services: list[Service], proxy_port: int
+) -> None:
+    """The services stay alive, and have to recover by themselves."""
     for failover in (database.silent_primary(proxy_port), database.read_only_primary()):
         recorder.wait_for(100)
         with failover:
             for service in services:
                 probe(recorder, service)
+
+
+def retry_each_key(recorder: Recorder, send: Send) -> None:
+    """Retries until each key has a final response, or until it should have.
+
+    A key that was left in progress gets none, and a key that has lost its row runs again.
+    """
+    deadline = time.monotonic() + RECOVERY_SECONDS
+    for key in sorted(recorder.used_keys):
+        for quantity in itertools.cycle([1, 2]):  # the key can belong to either body
+            response = recorder.request(send, key, "", quantity, after_faults=True)
+            status, text, _ = response or NO_RESPONSE
+            is_final = meaning({"status": status, "response": text}) == "final"
+            if is_final or time.monotonic() > deadline:
+                break
 
 
 def lose_writes(recorder: Recorder, database: Replicated, service: Service) -> None:
@@ -491,9 +525,14 @@ def main() -> None:
             faults.update(["stalled standbys"])
             recorder.wait_for(100)
         if arguments.proxy and isinstance(database, Replicated):
+            move_behind_proxy(services, arguments.proxy)
+            for direction in list(proxy.Direction) * max(FEWEST_TEARS, int(arguments.seconds)):
+                strike("torn messages", functools.partial(tear_message, arguments.proxy, direction))
             fail_over_without_reset(recorder, database, services, arguments.proxy)
             faults.update(["silent primaries", "read-only primaries"])
         recorder.stop()
+        if not has_own_commits:
+            retry_each_key(recorder, senders[0])
         for client in clients:
             client.close()
         for service in services:
@@ -506,14 +545,11 @@ def main() -> None:
             )
             services[0].kill()
         effects = database.effects()
-        file.flush()
-        with open(name, encoding="utf-8") as written:
-            keys = {json.loads(line)["key"] for line in written}
-        for key in keys | effects.keys():
+        for key in recorder.used_keys | effects.keys():
             file.write(json.dumps({"key": key, "effects": effects.get(key, [])}) + "\n")
     counts = {
         "requests": recorder.seen.total(),
-        "keys": len(keys),
+        "keys": len(recorder.used_keys),
         **faults,
         "responses": recorder.seen,
     }

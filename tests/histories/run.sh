@@ -20,7 +20,7 @@ record() { # WAY [COMMAND...]: on servers of its own
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa')"
   [[ $1 != *_broken ]] || sql "$conninfo" "$mark_that_does_nothing"
   [ "$1" != own_broken_resolve ] || sql "$conninfo" "$resolve_that_overwrites"
-  # The proxy cuts connections when a handler asks for that, and silences them. It complains whenever the server is down.
+  # The proxy cuts and silences connections. It complains whenever the server is down.
   PGHOST=$folder/db start_protocol_proxy 2>"$folder/proxy.log"
   proxy=$!
   [[ $# == 1 || $1 == *_broken* ]] || options=(--proxy "$port")

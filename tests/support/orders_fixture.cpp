@@ -1,5 +1,4 @@
 // The orders server as a process.
-// Called by the HTTP tests and the crash suite.
 #include "orders_fixture.hpp"
 
 #include <fcntl.h>
@@ -7,22 +6,16 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <cstdlib>
 #include <stdexcept>
 #include <utility>
+#include <vector>
 
 #include "test_database.hpp"
 
-/// The crash suite names a copy, because it runs as a user who may not be able to enter the build folder.
-static std::string program() {
-    const char* const copy = std::getenv("ORDERS_SERVER");
-    return copy != nullptr ? copy : BUILD_FOLDER "/orders_server";
-}
-
-OrdersServer::OrdersServer(const std::string& conninfo, std::vector<std::string> options, int port) {
-    const std::string listen = "127.0.0.1:" + std::to_string(port);
-    std::vector<std::string> words{program(), "--conninfo", conninfo, "--listen", listen};
-    words.insert(words.end(), options.begin(), options.end());
+OrdersServer::OrdersServer(const std::string& conninfo) {
+    const std::string program = BUILD_FOLDER "/orders_server";
+    std::vector<std::string> words{program, "--conninfo", conninfo, "--listen", "127.0.0.1:0"};
+    words.insert(words.end(), {"--demo", "--threads", "64"});
     std::vector<char*> arguments;
     for (std::string& word : words) {
         arguments.push_back(word.data());

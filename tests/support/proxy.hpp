@@ -1,5 +1,4 @@
 // A proxy between libpq and the server: counts round trips, and cuts a connection at a chosen message.
-// Used by the round trip and fault tests, and by the crash suite.
 #pragma once
 
 #include <atomic>

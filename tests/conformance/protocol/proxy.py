@@ -8,7 +8,12 @@ In SQL, raise a notice or a warning in the transaction, for example from a trigg
 
     DO $$ BEGIN RAISE WARNING 'conformance: lose the reply to COMMIT'; END $$
 
-In Python 3.8 or later, put this folder on PYTHONPATH and use the class Proxy:
+In Python 3.8 or later, put this folder on PYTHONPATH and use the class Direction(str, enum.Enum):
+    TO_SERVER = "to_server"
+    TO_SERVICE = "to_service"
+
+
+class Proxy:
 
     with contextlib.closing(Proxy(os.environ["PGHOST"], 5432, folder=folder)) as proxy:
         proxy.once("idempotency_close(", Fate.LOSE_REPLY)
@@ -34,6 +39,7 @@ import contextlib
 import enum
 import json
 import os
+import random
 import select
 import socket
 import struct
@@ -72,7 +78,7 @@ TRANSACTION_ENDED = b"Z\0\0\0\x05I"
 
 CALL = b"call"  # takes the place of the protocol's version in the first message
 # Any local user can reach the port, so it does not offer once, which runs a command.
-PORT_METHODS = ["go_silent", "turn_read_only", "require_password", "end_failover", "count"]
+PORT_METHODS = ["go_silent", "turn_read_only", "require_password", "end_failover", "tear", "count"]
 IP_MINTTL = 21  # of Linux
 READ_BYTES = 1 << 16
 LOOK_AGAIN = 0.0003  # seconds until may_reply is asked again
@@ -84,6 +90,11 @@ class Fate(str, enum.Enum):
     PASS = "pass"
     LOSE_REQUEST = "lose_request"
     LOSE_REPLY = "lose_reply"  # PostgreSQL runs the request before the connection is cut
+
+
+class Direction(str, enum.Enum):
+    TO_SERVER = "to_server"
+    TO_SERVICE = "to_service"
 
 
 class Proxy:
@@ -100,6 +111,8 @@ class Proxy:
         self._forbidden = list(SPELLINGS)
         self._is_watching = False
         self._cut_at: int | None = None
+        self._messages_until_tear = {direction: 0 for direction in Direction}
+        self._tears = 0
         self._lock = threading.Lock()
         self._server_address = (host, port)
         self._connections: set[Connection] = set()
@@ -163,6 +176,11 @@ class Proxy:
         for connection in self._connections.copy():
             connection.cut()
 
+    def tear(self, direction: Direction, message: int) -> None:
+        """Cuts a connection at a random byte of a later message. The next message is number 1."""
+        with self._lock:
+            self._messages_until_tear[Direction(direction)] = message
+
     def go_silent(self) -> None:
         """As after a power cut: the open connections drop each packet, and their sessions end."""
         for connection in self._connections.copy():
@@ -191,8 +209,9 @@ class Proxy:
             service.close()
 
     def count(self) -> dict[str, int]:
-        """The logins so far, and the stalled connections that the service has not closed."""
-        return {"logins": self._logins, "stalled": sum(map(is_open, self._stalled))}
+        """The logins and tears so far, and the stalled connections that are still open."""
+        stalled = sum(map(is_open, self._stalled))
+        return {"logins": self._logins, "tears": self._tears, "stalled": stalled}
 
     def close(self) -> None:
         """Accepts no further connection. The open ones last until either side ends them."""
@@ -249,6 +268,13 @@ class Proxy:
             is_chosen = len(self.kinds) == self._cut_at
             self.has_cut |= is_chosen
             self.kinds.append(message[:1])
+        return is_chosen
+
+    def _tears_next(self, direction: Direction) -> bool:
+        with self._lock:
+            self._messages_until_tear[direction] -= 1
+            is_chosen = self._messages_until_tear[direction] == 0
+            self._tears += is_chosen
         return is_chosen
 
 
@@ -338,6 +364,9 @@ class Connection:
             self._count(message)
             if any(spelling in message for spelling in self._proxy._forbidden):
                 raise ConnectionAbortedError
+            if self._proxy._tears_next(Direction.TO_SERVER):
+                self._unsent += start_of(message)
+                raise ConnectionAbortedError
             self._unsent += message
             self._is_idle = False
             self._awaited_ends += message[:1] in (b"Q", b"S")
@@ -365,6 +394,9 @@ class Connection:
         try:
             for message in self._read_messages(self._server):
                 self._count(message)
+                if self._proxy._tears_next(Direction.TO_SERVICE):
+                    passed.append(start_of(message))
+                    raise ConnectionAbortedError
                 self._is_logged_in |= message == TRANSACTION_ENDED
                 self._awaited_ends -= message.startswith(b"Z")
                 self._is_idle = message == TRANSACTION_ENDED and self._awaited_ends == 0
@@ -426,6 +458,11 @@ def call(port: int, method: str, **arguments: object) -> dict[str, int]:
 
 def message_of(kind: bytes, content: bytes) -> bytes:
     return kind + (4 + len(content)).to_bytes(4, "big") + content
+
+
+def start_of(message: bytes) -> bytes:
+    """What arrives of a message that is torn, which can be nothing."""
+    return message[: random.randrange(len(message))]
 
 
 def drop_all_packets(end: socket.socket) -> None:
