@@ -41,7 +41,7 @@ interrupt() { # STATEMENT
 
 # The client sees one response, and there is one effect.
 survives_a_killed_session() {
-  interrupt 'PERFORM pg_terminate_backend(waiting, 60000);'
+  interrupt 'PERFORM pg_terminate_backend(waiting, 60000);' || return 1
   order KILLED cc | tee "$work/response" && grep -q ' 201$' "$work/response" && effects 1 KILLED
 }
 
@@ -56,7 +56,7 @@ survives_a_lost_commit() {
         EXECUTE 'DECLARE lose CURSOR WITH HOLD FOR SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)';
       END IF;
       RETURN NULL;
-    END \$\$" 'CREATE TRIGGER lose AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION lose()'
+    END \$\$" 'CREATE TRIGGER lose AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION lose()' || return 1
   outcome_is_unknown && effects 0 LOST && sql orders 'ALTER SEQUENCE commits RESTART' && is_made
   local status=$?
   sql orders 'DROP FUNCTION lose CASCADE' 'DROP SEQUENCE commits'
@@ -69,7 +69,7 @@ survives_a_lost_response() {
       PERFORM nextval('commits');
       RAISE WARNING 'conformance: lose the reply to COMMIT';
       RETURN NULL;
-    END \$\$" 'CREATE TRIGGER lose AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION lose()'
+    END \$\$" 'CREATE TRIGGER lose AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION lose()' || return 1
   outcome_is_unknown && effects 1 LOST && is_made && is 2 orders 'SELECT last_value FROM commits'
   local status=$?
   sql orders 'DROP FUNCTION lose CASCADE' 'DROP SEQUENCE commits'
@@ -78,10 +78,10 @@ survives_a_lost_response() {
 
 # The retry goes to a new process, and runs at once.
 survives_a_killed_process() { # COMMAND...
-  interrupt 'WHILE EXISTS (SELECT FROM pg_locks WHERE pid = waiting AND NOT granted) LOOP END LOOP;'
+  interrupt 'WHILE EXISTS (SELECT FROM pg_locks WHERE pid = waiting AND NOT granted) LOOP END LOOP;' || return 1
   order KILLED ee &
-  becomes t orders "SELECT EXISTS (SELECT FROM pg_locks WHERE relation = 'orders'::regclass AND NOT granted)"
-  kill -KILL -- "-$server"
+  becomes t orders "SELECT EXISTS (SELECT FROM pg_locks WHERE relation = 'orders'::regclass AND NOT granted)" || return 1
+  kill -KILL -- "-$server" || return 1
   start_http_server "$@"
   order KILLED ee | tee "$work/response" && grep -q ' 201$' "$work/response" && effects 1 KILLED
 }

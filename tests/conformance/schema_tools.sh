@@ -40,9 +40,9 @@ export CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=/bin/true PRISMA_QUERY_E
 
 ours() { pg_dump --exclude-schema public | grep -v '^\\'; }
 leaves_us_whole() { # OWNER COMMAND...
-  sql postgres 'DROP DATABASE IF EXISTS shop' "CREATE DATABASE shop OWNER $1"
+  sql postgres 'DROP DATABASE IF EXISTS shop' "CREATE DATABASE shop OWNER $1" || return
   local -x PGDATABASE=shop PGUSER=$1
-  sql shop 'CREATE TABLE orders (id integer PRIMARY KEY)' 'CREATE TABLE stray (id integer)'
+  sql shop 'CREATE TABLE orders (id integer PRIMARY KEY)' 'CREATE TABLE stray (id integer)' || return
   env --chdir="$app" npx pg-idempotency install || return
   ours >"$work/before"
   env --chdir="$app" npx "${@:2}" || return

@@ -3,6 +3,7 @@
 # Also computes the fingerprints of deep JSON and long tokens under that cap.
 . "$(dirname "$0")/../support/lib.sh"
 
+# psql ignores a shell command that fails, so the commands that set the cap end their psql instead.
 cap=$((250 * 1024 * 1024)) # of private memory. As jsonb, the first body below took 420 MB.
 id=01890ebf-d400-7b7c-8f89-000000000077
 members="\"id\": \"$id\", \"version\": 7"
@@ -14,7 +15,7 @@ store() { # DATABASE SQL-FOR-THE-BODY
 SELECT pg_backend_pid() AS pid, jsonb_build_object('user', '7', 'key', '01890ebf-d400-7' || substr(gen_random_uuid()::text, 16),
   'action', 'a', 'fingerprint', repeat('0', 64), 'location', '/{resource_id}') AS request \gset
 \setenv PID :pid
-\! tests/support/cluster.sh as '$cluster' prlimit --pid "\$PID" --data=$cap
+\! tests/support/cluster.sh as '$cluster' prlimit --pid "\$PID" --data=$cap || kill "\$PPID"
 \set body 'convert_to(${2//\'/\'\'}, ''UTF8'')'
 BEGIN;
 SELECT claim FROM idempotency_open(:'request') \gset
@@ -34,7 +35,7 @@ CREATE TEMPORARY TABLE request (body text);
 ALTER TABLE request ALTER body SET STORAGE EXTERNAL;
 INSERT INTO request VALUES ($2) RETURNING pg_backend_pid() AS pid \gset
 \setenv PID :pid
-\! tests/support/cluster.sh as '$cluster' prlimit --pid "\$PID" --data=$cap
+\! tests/support/cluster.sh as '$cluster' prlimit --pid "\$PID" --data=$cap || kill "\$PPID"
 $3;
 SQL
 }

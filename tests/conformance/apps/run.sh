@@ -48,22 +48,22 @@ sleepers="pg_stat_activity WHERE wait_event = 'PgSleep'"
 kill_during_an_order() { # ROUTE: sets $key, and starts a new process
   key=$(PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -c 'import trial; print(trial.new_key())')
   order "$1" "$key" 'SELECT pg_sleep(86400)' &
-  becomes 1 test "SELECT count(*) FROM $sleepers"
-  kill -KILL -- "-$server"
+  becomes 1 test "SELECT count(*) FROM $sleepers" || return 1
+  kill -KILL -- "-$server" || return 1
   start_service
 }
 has_one_effect() { is 1 test "SELECT count(*) FROM conformance.effects WHERE name = '$key'"; }
 
 # The session ends in the middle of its statement, so a new process can run the retry at once.
 survives_a_killed_process() {
-  kill_during_an_order /plain
-  becomes 0 test "SELECT count(*) FROM $sleepers"
+  kill_during_an_order /plain || return 1
+  becomes 0 test "SELECT count(*) FROM $sleepers" || return 1
   [ "$(order /plain "$key" 'SELECT 1')" = 201 ] && has_one_effect
 }
 
 refuses_the_retry_after_a_killed_process() {
-  kill_during_an_order /own
-  sql test "SELECT pg_terminate_backend(pid) FROM $sleepers"
+  kill_during_an_order /own || return 1
+  sql test "SELECT pg_terminate_backend(pid) FROM $sleepers" || return 1
   order /own "$key" 'SELECT 1' && grep request_in_progress "$work/body" || return 1
   sql test "UPDATE idempotency_keys SET created_at = now() - interval '1 hour' WHERE key = '$key'"
   order /own "$key" 'SELECT 1' && grep outcome_unknown "$work/body" && has_one_effect

@@ -29,7 +29,7 @@ kill_worker() { # and start it again
 
 # A node that waits for a standby has committed, and has not yet told anybody.
 hold_commits() { # NODE
-  sql "$(on "$1" commits)" "ALTER SYSTEM SET synchronous_standby_names = 'absent'" >/dev/null
+  sql "$(on "$1" commits)" "ALTER SYSTEM SET synchronous_standby_names = 'absent'" >/dev/null || return 1
   tests/support/cluster.sh restart "$work/$1" # a reload would take effect at an unknown moment
 }
 wait_for_held_commit() { becomes t "$(on "$1" commits)" "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'COMMIT%'"; }
@@ -66,15 +66,15 @@ killed_before_commit() { # [STATEMENT]
   begin_request "$@" && kill_worker && commit && replies 'failed: true' && leaves 0 run
 }
 killed_before_its_reply() {
-  hold_commits "$worker"
-  begin_request && commit && wait_for_held_commit "$worker"
-  release_commits "$worker"
+  local status=0
+  hold_commits "$worker" && begin_request && commit && wait_for_held_commit "$worker" || status=$?
+  release_commits "$worker" && [ "$status" = 0 ] || return 1
   kill_worker && replies 'failed: true' && leaves 1 send
 }
 killed_between_the_phases() {
-  hold_commits coordinator
-  begin_request "$two_phases" && commit && wait_for_held_commit coordinator && kill_worker
-  release_commits coordinator 'SELECT pg_reload_conf()'
+  local status=0
+  hold_commits coordinator && begin_request "$two_phases" && commit && wait_for_held_commit coordinator && kill_worker || status=$?
+  release_commits coordinator 'SELECT pg_reload_conf()' && [ "$status" = 0 ] || return 1
   replies 'failed: false' && grep 'WARNING:  failed to commit' "$work/messages" || return 1
   becomes 0 "$(on "$worker" commits)" 'SELECT count(*) FROM pg_prepared_xacts' && leaves 1 send
 }
