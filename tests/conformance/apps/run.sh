@@ -3,6 +3,7 @@
 #
 #   run.sh [--failover|--slow-server] SERVICE[,SERVICE...] [TEST...]    services.sh has the names, and an option chooses those rules
 #
+# A sibling framework (see services.sh) runs only the rules about HTTP and frameworks, unless COMBINATIONS=all.
 # INSTALLATION=portable uses the SQL-only installation, and POOLER=pgbouncer connects through PgBouncer.
 # ENCODING=SQL_ASCII gives the database that encoding.
 # NODE_PACKAGES names other versions to install.
@@ -76,7 +77,7 @@ test_middleware() { # SERVICE LANGUAGE
   test_that "$1: a killed process" refuses_the_retry_after_a_killed_process
 }
 
-# These need the log, the process or the pooler of a service that has run all rules.
+# These need the log, the process or the pooler of a service that has run its rules.
 test_what_no_client_sees() { # SERVICE
   case $1 in go | go_pq | java | java_jetty) test_middleware "$1" "$(language_of "$1")" && return ;; esac
   [ "$1" = spring_atomic ] || # which does not see the handler's statements
@@ -124,7 +125,9 @@ for name in ${1//,/ }; do
   fi
   start_service
   hand_over_to_pytest SERVICE_URL="$url" SERVICE_LOG="$work/server" PYTHONPATH="$PWD/$apps"
-  tests/conformance/protocol/check.py "$url" dbname=test --service "${library%_jetty}" --log "$work/server" "${@:2}" |
+  selection=("${@:2}")
+  if [ $# = 1 ] && is_sibling "$name" && ! all_combinations; then selection=(--only-framework); fi
+  tests/conformance/protocol/check.py "$url" dbname=test --service "${library%_jetty}" --log "$work/server" "${selection[@]}" |
     sed -E "s/^(not )?ok /&$name: /" || { failed=1 && tail -n 40 "$work/server"; }
   [ $# != 1 ] || test_what_no_client_sees "$name"
   stop_service "$server" 2>/dev/null

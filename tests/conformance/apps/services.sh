@@ -1,6 +1,10 @@
 # How to start the conformance service of each framework. A script sources this file after lib.sh.
 # shellcheck shell=bash
 
+# A sibling reaches the database through the same code as Express or Tomcat, whose services run all rules.
+# Flask is none, because no other service has SQLAlchemy on psycopg.
+is_sibling() { [[ $1 =~ ^(fastify|hono|hono_middleware|koa|nest|java_jetty)$ ]]; } # NAME
+
 # Sets the array $service to the command. The service connects as libpq's variables say.
 choose_service() { # NAME [POOL-SIZE-OF-RAILS-OR-SPRING]
   local gunicorn=(PYTHONPATH="$python_apps" "${GUNICORN:-gunicorn}" --bind 127.0.0.1:0) framework=${1%_*}

@@ -5,6 +5,7 @@ It prints a line per test. The exit status is 1 if a test fails, and 2 if the te
 """
 import argparse
 import contextlib
+import enum
 import http.client
 import importlib
 import math
@@ -19,12 +20,48 @@ from not_offered import rules_left_out
 from rules import FEATURES, FEATURES_ON_REQUEST, RULES
 from trial import Connection, Failure, Target, Trial
 
-PARTS = ["old_database", "log", "opening", "guests", "requests", "closing", "transaction"]
-PARTS += ["errors", "accidents"]
-PARTS += ["steps", "savepoints", "own_commits", "mark", "bookkeeping", "listed", "messages"]
-PARTS += ["prepared_session", "deleted_user", "key_format", "idle_timeout", "time_limits"]
-PARTS += ["thrown", "old_attempt", "slow_attempt", "lost_mark", "events", "lost_key", "native"]
-PARTS += ["body_limits", "failover", "slow_server"]
+
+class Layer(enum.Enum):
+    """The code of a library that can break a rule."""
+
+    FRAMEWORK = enum.auto()  # reads a request, runs its handler, and holds or sends the response
+    DATABASE = enum.auto()  # talks to the driver, and is the same in each framework
+
+
+# The modules of rules. One rule about the framework is enough to put a module into that layer.
+PARTS = {
+    "old_database": Layer.DATABASE,
+    "log": Layer.FRAMEWORK,
+    "opening": Layer.FRAMEWORK,
+    "guests": Layer.FRAMEWORK,
+    "requests": Layer.FRAMEWORK,
+    "closing": Layer.FRAMEWORK,
+    "transaction": Layer.FRAMEWORK,
+    "errors": Layer.FRAMEWORK,
+    "accidents": Layer.DATABASE,
+    "steps": Layer.DATABASE,
+    "savepoints": Layer.DATABASE,
+    "own_commits": Layer.FRAMEWORK,
+    "mark": Layer.DATABASE,
+    "bookkeeping": Layer.DATABASE,
+    "listed": Layer.FRAMEWORK,
+    "messages": Layer.FRAMEWORK,
+    "prepared_session": Layer.FRAMEWORK,
+    "deleted_user": Layer.DATABASE,
+    "key_format": Layer.FRAMEWORK,
+    "idle_timeout": Layer.DATABASE,
+    "time_limits": Layer.DATABASE,
+    "thrown": Layer.FRAMEWORK,
+    "old_attempt": Layer.DATABASE,
+    "slow_attempt": Layer.DATABASE,
+    "lost_mark": Layer.DATABASE,
+    "events": Layer.DATABASE,
+    "lost_key": Layer.DATABASE,
+    "native": Layer.FRAMEWORK,
+    "body_limits": Layer.FRAMEWORK,
+    "failover": Layer.DATABASE,
+    "slow_server": Layer.DATABASE,
+}
 # The rules with one of these features have a run of their own, which this option selects.
 OWN_RUNS = {"failover": "--failover", "slow_server": "--slow-server"}
 
@@ -110,6 +147,11 @@ def make_parser() -> argparse.ArgumentParser:
         help="run the rules about a slow server in place of the others. They stall the server",
     )
     parser.add_argument(
+        "--only-framework",
+        action="store_true",
+        help="run only the rules about HTTP and frameworks, for a further framework of a library",
+    )
+    parser.add_argument(
         "--list", action="store_true", help="print the rules that would run, and connect to nothing"
     )
     parser.add_argument(
@@ -186,6 +228,8 @@ def main() -> int:
         reasons |= {name: "needs --log" for name, rule in RULES.items() if "log" in rule.needs}
     names = arguments.tests or sorted(RULES, key=lambda name: "log" not in RULES[name].needs)
     names = [name for name in names if RULES[name].needs & set(OWN_RUNS) == runs]
+    if arguments.only_framework:
+        names = [name for name in names if PARTS[RULES[name].part] is Layer.FRAMEWORK]
     if arguments.list:
         print(*(name for name in names if name not in reasons), sep="\n")
         return 0

@@ -1,4 +1,5 @@
 """The list of all tests. Each module of this package adds those of one part of docs/protocol.md."""
+import functools
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -27,6 +28,11 @@ class Rule:
     test: Test
     needs: frozenset[str]
 
+    @property
+    def part(self) -> str:
+        """The name of the module that has the rule."""
+        return self.test.__module__.removeprefix("rules.")
+
 
 RULES: dict[str, Rule] = {}
 
@@ -54,8 +60,16 @@ def rule_for_both(
 
     def add(test: RouteTest) -> RouteTest:
         plain_name = name or test.__name__
-        rule(*needs, name=plain_name)(lambda t: test(t, routes[0]))
-        rule("own_commits", *needs, name=f"own_{plain_name}")(lambda t: test(t, routes[1]))
+        rule(*needs, name=plain_name)(_on_route(test, routes[0]))
+        rule("own_commits", *needs, name=f"own_{plain_name}")(_on_route(test, routes[1]))
         return test
 
     return add
+
+
+def _on_route(test: RouteTest, route: str) -> Test:
+    @functools.wraps(test)  # so that the rule stays in the part of its test
+    def run(t: Trial) -> None:
+        test(t, route)
+
+    return run
