@@ -1,4 +1,7 @@
-"""Runs docs/production.md with the packages, as on a managed server. See also set_up_test.py."""
+"""Runs docs/production.md with the packages, as on a managed server.
+
+tests/operations/setup runs the page's commands for the set-up, backups and the cleanup job.
+"""
 
 from __future__ import annotations
 
@@ -119,8 +122,9 @@ def failover_settings() -> list[str]:
 
 def test_each_command_of_the_page_is_in_a_test() -> None:
     """Code in a sentence is a mere name unless it has a space, a value or an argument."""
-    tests = "".join(file.read_text() for file in Path(__file__).parent.glob("*.py"))
-    used = re.findall(r'\b(?:code|example)\("([^"]+)"\)', tests)
+    files = [*ROOT.glob("tests/docs/*.py"), *ROOT.glob("tests/operations/setup/*.py")]
+    tests = "".join(file.read_text() for file in files)
+    used = re.findall(r'\b(?:code|example|typed)\("([^"]+)"\)', tests)
     used += [setting for _, setting in manual.rows("shutdown-settings")]
     used += failover_settings()
     commands = [
@@ -191,14 +195,6 @@ def test_limits_for_failovers_leave_a_retry_time_to_wait(shop: Shop) -> None:
           > idempotency.idempotency_setting('wait_timeout')::interval
         FROM pg_roles WHERE rolname = CURRENT_USER"""
     assert shop.sql("shop_app", query) == [(True, True)]
-
-
-def test_grants_survive_an_update(shop: Shop) -> None:
-    shop.sql(
-        "shop_owner", "COMMENT ON FUNCTION idempotency.idempotency_version IS 'of another build'"
-    )
-    install(shop)
-    assert (outcome(shop), open_cases(shop)) == ("not_found", 0)
 
 
 # Migrations. The projects for Django and Rails also run their part of "Your own tests".

@@ -1,5 +1,5 @@
 -- Puts code of the database's owner wherever that role may put it. The code warns if it runs with a
--- superuser's privileges, or can regain them. set_up_test.py runs this file as the owner.
+-- superuser's privileges, or can regain them. Run this file as the owner.
 CREATE FUNCTION public.trap() RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
   IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = CURRENT_USER) THEN

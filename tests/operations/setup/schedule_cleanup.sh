@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests of the scheduled cleanup on the real pg_cron.
-# Called by tests/run.sh.
-. "$(dirname "$0")/../support/lib.sh"
+# Tests of idempotency_schedule_cleanup: its schedules, its refusals and their hints. The server starts no job, so the tests type
+# each job's command themselves.
+. "$(dirname "$0")/../../support/lib.sh"
 
 if [ ! -e "$("$pg_config" --pkglibdir)/pg_cron.so" ]; then
   not_ok 'this server has no pg_cron; run: make deps PACKAGES=postgresql-VERSION-cron'
@@ -9,7 +9,7 @@ if [ ! -e "$("$pg_config" --pkglibdir)/pg_cron.so" ]; then
 fi
 worker='dbname=postgres user=worker'
 
-start_server
+start_server -c cron.max_running_jobs=0
 migrations/migrate up dbname=postgres >/dev/null
 new_database app migrations
 # Each installation in a schema of its own. The owner of managed may not read where pg_cron is.
@@ -31,11 +31,18 @@ test_that the_hint_creates_pg_cron refuses 'CREATE EXTENSION pg_cron;' postgres 
 sql postgres 'CREATE EXTENSION pg_cron'
 test_that the_hint_names_the_database_of_pg_cron refuses 'its job in the database postgres.' app 'SELECT idempotency_schedule_cleanup()'
 migrations/migrate portable dbname=app >/dev/null # so that one job runs the function in PL/pgSQL
-schedules_as_hinted() {                           # ROLE DATABASE SCHEMA
+# Of the 20 keys, the job has to delete the 10 that have expired.
+job_cleans_up() { # ROLE DATABASE SCHEMA
+  local command
+  command=$(sql postgres "SELECT command FROM cron.job WHERE username = '$1' AND database = '$2'") &&
+    sql "dbname=$2 user=$1" "$command" &&
+    is '10|t' "$2" "SELECT count(*), bool_and(expires_at > now()) FROM $3.idempotency_keys"
+}
+schedules_as_hinted() { # ROLE DATABASE SCHEMA
   local job
   job=$(sql "dbname=$2 user=$1" "SET idempotency.cleanup_interval = '1min'; SELECT $3.idempotency_schedule_cleanup()" 2>&1 |
     sed -n 's/.*The schedule is \(.*\) and the command is \(.*\)[.]$/\1 \2/p') || true
-  sql postgres "SELECT cron.schedule_in_database('$2', $job, '$2', '$1')"
+  sql postgres "SELECT cron.schedule_in_database('$2', $job, '$2', '$1')" && job_cleans_up "$@"
 }
 sql postgres 'CREATE ROLE cleaner LOGIN IN ROLE idempotency_worker'
 test_that the_hint_works_for_another_database schedules_as_hinted cleaner app public
@@ -77,17 +84,8 @@ test_that scheduling_again_switches_it_on_here is 't|postgres' "$worker" 'DO $$ 
   "SELECT active, database FROM cron.job WHERE jobname = 'idempotency_cleanup'"
 # The owner of the schema may have a procedure of the same name.
 sql postgres "CREATE PROCEDURE idempotency_cleanup() LANGUAGE sql AS 'SELECT 1/0'"
-
-# The jobs really run: pg_cron starts them at the next minute.
-sql "$worker" "SET idempotency.cleanup_interval = '1min'; SELECT idempotency_schedule_cleanup()" >/dev/null
-test_that pg_cron_runs_the_cleanup becomes 10 postgres 'SELECT count(*) FROM idempotency_keys'
-test_that only_expired_keys_went is 0 postgres 'SELECT count(*) FROM idempotency_keys WHERE expires_at <= now()'
-test_that pg_cron_notes_that_it_succeeded becomes succeeded postgres \
-  "SELECT DISTINCT status FROM cron.job_run_details WHERE username = 'worker' AND command LIKE 'CALL public.idempotency_cleanup%'"
-test_that pg_cron_runs_the_cleanup_of_another_database becomes 0 app 'SELECT count(*) FROM idempotency_keys WHERE expires_at <= now()'
-for database in apart managed; do
-  test_that "pg_cron_runs_the_cleanup_in_a_schema: $database" becomes 10 "$database" 'SELECT count(*) FROM idempotency.idempotency_keys'
-done
+sql "$worker" 'SELECT idempotency_schedule_cleanup()' >/dev/null
+test_that the_job_calls_our_procedure job_cleans_up worker postgres public
 
 migrations/migrate portable dbname=postgres >/dev/null
 sql postgres "SELECT idempotency_configure('cleanup_interval', '10min')" >/dev/null

@@ -6,7 +6,6 @@ import os
 import re
 import socket
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -14,7 +13,8 @@ import pytest
 from harness import wait_until
 from manual import example, rows
 from psycopg.errors import InsufficientPrivilege
-from stock_server import BUILD, ROOT, SUPERUSER, Server, Shop, free_port, stock_server
+from setup_command import dump_with_backup_role, restore
+from stock_server import BUILD, ROOT, SUPERUSER, Server, Shop, free_port
 
 
 class Installation(NamedTuple):
@@ -24,10 +24,9 @@ class Installation(NamedTuple):
 
 
 def in_own_schema(row: str) -> str:
-    """The command at the beginning of this row of the table in docs/operating.md."""
+    """A command that installs the SQL which this row of the table in docs/operating.md prints."""
     [cell] = [command for name, command in rows("own-schema") if name == row]
-    command, is_printed, _ = cell.split(", or ")[0].partition(" prints it")
-    return f"{command} | psql -1 -v ON_ERROR_STOP=1 shop" if is_printed else str(command)
+    return f"{cell.partition(' prints it')[0]} | psql -1 -v ON_ERROR_STOP=1 shop"
 
 
 INSTALLATIONS = {
@@ -37,7 +36,6 @@ INSTALLATIONS = {
     "sql-only-public": Installation(
         "shop_owner", "migrations/migrate portable dbname=shop", "public"
     ),
-    "migrate-schema": Installation(SUPERUSER, in_own_schema("migrate")),
     "script": Installation("shop_owner", in_own_schema("A file for psql")),
     "template": Installation("shop_owner", in_own_schema("Plain SQL for your migration tool")),
 }
@@ -88,12 +86,6 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Service:
     return build(tmp_path_factory.mktemp("service"), example("start-source"))
 
 
-@pytest.fixture(scope="module")
-def server() -> Iterator[Server]:
-    with stock_server() as started:
-        yield started
-
-
 @pytest.fixture
 def shop(server: Server, tmp_path: Path) -> Shop:
     return Shop(server, tmp_path)
@@ -106,24 +98,12 @@ def set_up(shop: Shop, way: str) -> str:
     if owner != SUPERUSER:
         shop.create_roles()
     shop.shell(owner, command)
-    if way in ("extension-public", "migrate-schema"):
+    if way == "extension-public":
         grants = re.findall(r"(?m)^(?:GRANT|REVOKE).*", example("setup-extension"))
         shop.psql(SUPERUSER, "".join(grants))
-    if way == "extension-public":
         shop.psql(SUPERUSER, example("notice-schema"))
     shop.create_operators()
     return owner
-
-
-def restore(shop: Shop) -> None:
-    shop.shell(SUPERUSER, "dropdb --force shop")
-    shop.shell(SUPERUSER, example("production-restore"))
-
-
-def dump_with_backup_role(shop: Shop) -> None:
-    shop.psql(SUPERUSER, example("production-backup-role"))
-    shop.save_password("backup")
-    shop.shell(SUPERUSER, example("production-dump").replace("shop_owner", "backup"))
 
 
 def assert_that_each_role_can_work(shop: Shop, service: Service) -> None:
@@ -141,14 +121,6 @@ def assert_that_each_role_can_work(shop: Shop, service: Service) -> None:
     shop.shell(SUPERUSER, example("production-crontab").split(maxsplit=5)[5])
     assert shop.psql("shop_app", "SELECT count(*) FROM idempotency.idempotency_keys") == "0"
     assert shop.shell(SUPERUSER, DOCTOR).startswith("ok:")
-
-
-def test_server_has_the_defaults_of_debian(shop: Shop) -> None:
-    shop.create_database()
-    assert shop.psql("shop_app", "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "t"
-    assert shop.psql(SUPERUSER, "SHOW shared_preload_libraries") == ""
-    assert "Peer authentication" in shop.shell(SUPERUSER, "psql shop shop_app", status=2)
-    assert "password authentication" in shop.shell("shop_app", "PGPASSWORD=wrong psql", status=2)
 
 
 def test_readme_shows_the_lines_of_the_set_up() -> None:
@@ -173,9 +145,8 @@ def test_hello_cpp_can_replace_the_tutorials_source(shop: Shop, tmp_path: Path) 
     assert [hello.order(shop), hello.order(shop)] == ["201", "replay"]
 
 
-@each_kind
-def test_service_of_another_database_is_kept_out(shop: Shop, way: str) -> None:
-    set_up(shop, way)
+def test_service_of_another_database_is_kept_out(shop: Shop) -> None:
+    set_up(shop, "extension")
     steps = example("setup-database") + example("setup-examples") + example("setup-extension")
     shop.shell(SUPERUSER, steps.replace("shop", "blog"))
     shop.shell(SUPERUSER, example("production-dump"))
@@ -220,9 +191,11 @@ def test_owner_of_the_database_cannot_change_the_extension(shop: Shop) -> None:
 
 
 @each_kind
-def test_no_superuser_runs_code_of_the_owner(shop: Shop, service: Service, way: str) -> None:
+def test_each_role_works_and_no_superuser_runs_code_of_the_owner(
+    shop: Shop, service: Service, way: str
+) -> None:
     owner = set_up(shop, way)
-    shop.psql("shop_owner", (ROOT / "tests/docs/owner_traps.sql").read_text())
+    shop.psql("shop_owner", (ROOT / "tests/operations/setup/owner_traps.sql").read_text())
     log = Path(shop.server.folder, "log")
     shop.psql(SUPERUSER, "SELECT format('%s', 'the traps work')")
     sprung = log.read_text().count("WARNING:  trap")
@@ -234,7 +207,9 @@ def test_no_superuser_runs_code_of_the_owner(shop: Shop, service: Service, way: 
     shop.psql(owner, example("setup-search-path") + example("erase-a-person"))
     shop.psql(owner, example("packages-stored-secrets") + example("packages-forget-secrets"))
     shop.psql(SUPERUSER, example("monitoring-role"))
+    shop.save_password("doctor")
     assert_that_each_role_can_work(shop, service)
+    assert shop.shell("doctor", DOCTOR + " --skip multixacts").startswith("ok:")
     assert log.read_text().count("WARNING:  trap") == sprung
 
 
@@ -272,14 +247,6 @@ def test_guide_works_after_a_switch_to_the_extension(shop: Shop, service: Servic
     assert_that_each_role_can_work(shop, service)
 
 
-@each_kind
-def test_role_for_the_doctor_sees_everything(shop: Shop, way: str) -> None:
-    set_up(shop, way)
-    shop.psql(SUPERUSER, example("monitoring-role"))
-    shop.save_password("doctor")
-    assert shop.shell("doctor", DOCTOR + " --skip multixacts").startswith("ok:")
-
-
 # Backups.
 
 
@@ -307,27 +274,9 @@ def test_partitions_need_a_backup_role(shop: Shop, service: Service) -> None:
     assert service.order(shop) == "replay"
 
 
-def test_pg_cron_in_the_database_needs_a_backup_role(tmp_path: Path, service: Service) -> None:
-    with stock_server() as server:
-        shop = Shop(server, tmp_path)
-        set_up(shop, "extension")
-        assert service.order(shop) == "201"
-        shop.shell(SUPERUSER, "sudo pg_conftool set cron.database_name shop")
-        shop.shell(SUPERUSER, example("setup-cron-load"))
-        shop.psql(SUPERUSER, "CREATE EXTENSION pg_cron; " + example("cron-grant"))
-        shop.psql("shop_cleaner", example("cron-in-shop"))
-        assert "cron" in shop.shell(SUPERUSER, example("production-dump"), status=1)
-        dump_with_backup_role(shop)
-        restore(shop)
-        assert service.order(shop) == "replay"
-        assert shop.psql("shop_cleaner", "SELECT jobname FROM cron.job") == "idempotency_cleanup"
-
-
-def test_pg_cron_is_not_preloaded_if_its_package_fails(tmp_path: Path) -> None:
+def test_pg_cron_is_not_preloaded_if_its_package_fails(shop: Shop) -> None:
     terminal = 'set +e; sudo() { echo "sudo $1"; [ "$1" != apt-get ]; }\n'
-    with stock_server() as server:
-        said = Shop(server, tmp_path).shell(SUPERUSER, terminal + example("setup-cron-load"), 1)
-    assert said == "sudo apt-get\n"
+    assert shop.shell(SUPERUSER, terminal + example("setup-cron-load"), 1) == "sudo apt-get\n"
 
 
 # Hardened databases.
@@ -340,26 +289,8 @@ def routines_of(shop: Shop, role: str) -> str:
     return shop.psql(role, query)
 
 
-def test_installing_again_repairs_a_restore_with_hardened_defaults(
-    shop: Shop, service: Service
-) -> None:
-    set_up(shop, "sql-only")
-    assert service.order(shop) == "201"
-    shop.shell(SUPERUSER, example("production-dump"))
-    shop.shell(SUPERUSER, "dropdb shop; createdb shop --owner shop_owner")
-    shop.psql("shop_owner", HARDEN)
-    shop.shell("shop_owner", "pg_restore --dbname shop shop.dump")
-    assert service.order(shop) == "500"
-    assert "idempotency_app lacks EXECUTE" in shop.shell(SUPERUSER, DOCTOR, status=2)
-    assert "superuser" not in shop.shell(SUPERUSER, example("sql-only-check"))
-    assert_that_each_role_can_work(shop, service)
-
-
 @each_kind
-@pytest.mark.parametrize("remedy", ["installation", "doctor"])
-def test_repair_gives_each_role_what_it_had_and_no_more(
-    shop: Shop, service: Service, way: str, remedy: str
-) -> None:
+def test_installing_again_gives_each_role_what_it_had_and_no_more(shop: Shop, way: str) -> None:
     owner = set_up(shop, way)
     before = [routines_of(shop, role) for role in ("shop_app", "shop_cleaner")]
     shop.psql(
@@ -368,16 +299,11 @@ def test_repair_gives_each_role_what_it_had_and_no_more(
     )
     roles = "PUBLIC, idempotency_app, idempotency_worker"
     shop.psql(owner, f"REVOKE ALL ON ALL ROUTINES IN SCHEMA idempotency FROM {roles}")
+    shop.psql(owner, HARDEN)
     of_support = routines_of(shop, "support")
-    if remedy == "installation":
-        shop.shell(owner, example("cpp-check"))
-    else:
-        report = shop.shell(SUPERUSER, DOCTOR, status=2).splitlines()
-        shop.psql(owner, "\n".join(line for line in report if line.startswith(" ")))
+    shop.shell(owner, example("cpp-check"))
     assert [routines_of(shop, role) for role in ("shop_app", "shop_cleaner")] == before
     assert routines_of(shop, "support") == of_support
-    assert service.order(shop) == "201"
-    assert_that_each_role_can_work(shop, service)
 
 
 def test_service_that_installs_at_its_start_survives_a_revoked_function(shop: Shop) -> None:

@@ -1,21 +1,48 @@
-"""What the tests of pg_idempotency setup share: the command, an application and its state."""
+"""What the tests of the set-up share: the command, steps of the manual, and the server's state."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+from manual import example
 from stock_server import SUPERUSER, Shop
 
 SETUP = "sudo -u postgres pg_idempotency setup shop --service shop_app"
 AS_OWNER = "pg_idempotency setup 'host=localhost dbname=shop user=shop_owner' --service shop_app"
+HEALTHY = "the job has succeeded\ndoctor: ok: 0 critical, 0 warning, 0 unknown"
+
+
+def admin(shop: Shop, statements: str) -> str:
+    """Runs the statements as a superuser in the database postgres, where pg_cron usually is."""
+    return shop.psql(SUPERUSER, statements, "postgres")
+
+
+def on_server(shop: Shop, command: str) -> None:
+    """Runs the command as the server's system user, in that user's home."""
+    shop.shell(SUPERUSER, "sudo -u postgres sh", stdin=f"umask 077; cd; {command}")
 
 
 def application(shop: Shop, name: str) -> None:
     """Creates a database from before pg_idempotency, to which every login may connect."""
     for role in (f"{name}_owner", f"{name}_app"):
-        shop.psql(SUPERUSER, f"CREATE ROLE {role} LOGIN PASSWORD 'change-me'", "postgres")
+        admin(shop, f"CREATE ROLE {role} LOGIN PASSWORD 'change-me'")
         shop.save_password(role)
     shop.shell(SUPERUSER, f"createdb --owner {name}_owner {name}")
+
+
+def set_up_by_hand(shop: Shop) -> None:
+    shop.shell(SUPERUSER, example("setup-extension") + example("setup-cron"))
+
+
+def dump_with_backup_role(shop: Shop) -> None:
+    shop.psql(SUPERUSER, example("production-backup-role"))
+    shop.save_password("backup")
+    shop.shell(SUPERUSER, example("production-dump").replace("shop_owner", "backup"))
+
+
+def restore(shop: Shop) -> None:
+    shop.shell(SUPERUSER, "dropdb --force shop")
+    shop.shell(SUPERUSER, example("production-restore"))
 
 
 def request(shop: Shop, role: str = "shop_app") -> str:
@@ -40,11 +67,19 @@ def password_file(shop: Shop) -> Path:
     return Path(shop.server.folder, ".pgpass")
 
 
+def save_password_on_server(shop: Shop, role: str) -> None:
+    on_server(shop, f"printf '*:*:*:{role}:change-me' >>.pgpass")  # some editors add no newline
+
+
+def schedules(shop: Shop) -> str:
+    return admin(shop, "SELECT schedule, username FROM cron.job WHERE database = 'shop'")
+
+
 def state(shop: Shop) -> list[str]:
     """Returns all that a set-up could change: objects, privileges, passwords and jobs."""
-    text = shop.shell(SUPERUSER, "pg_dumpall --schema-only")
-    if shop.psql(SUPERUSER, "SELECT to_regclass('cron.job')", "postgres"):
-        text += shop.psql(SUPERUSER, "TABLE cron.job ORDER BY jobid", "postgres") + "\n"
+    text = shop.shell(SUPERUSER, "pg_dumpall --schema-only --exclude-database=template1")
+    if admin(shop, "SELECT to_regclass('cron.job')"):
+        text += admin(shop, "TABLE cron.job ORDER BY jobid") + "\n"
     if password_file(shop).exists():
         text += password_file(shop).read_text()
     return [

@@ -2,7 +2,7 @@
 # A superuser installs, and the role of the application owns the database, and so the schema public.
 # That role can rename the schema and replace our objects in it. None of its code may run as the
 # superuser.
-. "$(dirname "$0")/../support/lib.sh"
+. "$(dirname "$0")/../../support/lib.sh"
 
 next=0
 install() { # extension|portable [FOLDER]

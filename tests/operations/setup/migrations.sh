@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
 # Tests of migrations/migrate: what it applies, and what it refuses.
-# Called by tests/run.sh.
-. "$(dirname "$0")/../support/lib.sh"
+. "$(dirname "$0")/../../support/lib.sh"
 
 PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 migrate=migrations/migrate
 next=0
 next_database() { database=shop_$((++next)) && new_database "$database"; } # an empty one
-copy() { # makes $folder, a copy of the migrations to change
+# Makes $folder, a copy of the migrations to change.
+copy() {
   folder="$work/my migrations"
   rm -rf "$folder" && mkdir "$folder" && cp migrations/*.sql migrations/migrations.sha256 "$folder"
 }
 
 start_server
 next_database
-test_that up_applies_every_migration [ "$($migrate up "dbname=$database" | grep -c '^applied')" = 3 ]
+test_that up_applies_every_migration_but_those_to_opt_in_to [ "$($migrate up "dbname=$database" | cut -c 1-13)" = "$(printf 'applied 0000%s\n' 1 2 3)" ]
 test_that up_again_has_nothing_to_do [ "$($migrate up "dbname=$database")" = 'nothing to do' ]
 test_that up_leaves_the_history_of_goose_to_the_application is '' "$database" "SELECT to_regclass('goose_db_version')"
 test_that response_bodies_are_compressed_with_lz4 is l "$database" \
@@ -93,7 +93,7 @@ copy && mkdir "$folder/opt_in" && cp "$folder/00001_principals.sql" "$folder/opt
 lint_refuses a_number_twice_in_two_folders 'the number 3'
 
 next_database
-test_that up_leaves_what_must_be_opted_in_to [ "$($migrate up "dbname=$database" | wc -l)" = 3 ]
+$migrate up "dbname=$database" >/dev/null
 test_that up_applies_a_folder_that_is_named [ "$($migrate up "dbname=$database" migrations/partitioned)" = 'applied 00004_partitioned_keys.sql' ]
 test_that the_functions_in_plpgsql_refuse_partitions ends_with 1 'Only the extension maintains partitions' $migrate portable "dbname=$database"
 next_database
@@ -128,9 +128,9 @@ privileges() {
     UNION SELECT relname, relowner::regrole, unnest(relacl)::text FROM pg_class WHERE relname LIKE 'idempotency%' ORDER BY 1, 3"
 }
 updates_and_keeps_privileges() {
-  privileges >"$work/before"
-  sql "$database" "COMMENT ON FUNCTION idempotency_version IS 'the hash of an older version'"
-  ends_with 0 'replaced the functions' $migrate up "dbname=$database" && diff "$work/before" <(privileges)
+  privileges >"$work/before" &&
+    sql "$database" "COMMENT ON FUNCTION idempotency_version IS 'the hash of an older version'" &&
+    ends_with 0 'replaced the functions' $migrate up "dbname=$database" && privileges | diff "$work/before" -
 }
 test_that an_update_by_a_superuser_keeps_owners_and_privileges updates_and_keeps_privileges
 sql "$database" 'ALTER FUNCTION idempotency_delete_expired OWNER TO postgres'
@@ -179,7 +179,8 @@ test_that replaces_the_functions_while_keys_are_in_use replace_functions
 test_nothing every_client_is_still_there "$(grep -i -e error -e aborted "$work/pgbench")"
 kill -INT "$clients"
 test_that a_stored_response_survives_that is 'replay 204' "$database" "SELECT start(n) FROM (SELECT substr(key::text, 25)::integer AS n FROM idempotency_keys LIMIT 1) AS k"
-for arguments in '' down up portable 'up a --schema' 'up a --shema b' 'script a' lock lint; do
+for arguments in '' down up portable 'up a --schema' 'up a --shema b' 'script a' lock lint \
+  setup 'setup a b' 'setup a --service' 'setup a --dry-run' 'up a --no-job' 'remove a'; do
   # shellcheck disable=SC2086
   test_that "usage: migrate $arguments" ends_with 2 usage $migrate $arguments
 done

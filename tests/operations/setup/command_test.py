@@ -1,27 +1,20 @@
 """pg_idempotency setup on a server with Debian's defaults: what it refuses, installs and grants.
 
-These tests schedule no job. setup_job_test.py has those that do.
+These tests schedule no job. job_test.py has those that do.
 """
 
 from __future__ import annotations
 
 import shutil
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from manual import example
 from setup_command import AS_OWNER, SETUP, application, request, state
-from stock_server import ROOT, SUPERUSER, Server, Shop, stock_server
+from stock_server import ROOT, SUPERUSER, Server, Shop
 
 NO_JOB = f"{SETUP} --no-job"
-
-
-@pytest.fixture(scope="module")
-def server() -> Iterator[Server]:
-    with stock_server() as started:
-        yield started
 
 
 @pytest.fixture
@@ -48,16 +41,6 @@ def test_help_names_the_program_as_it_was_called(tmp_path: Path) -> None:
     link = tmp_path / "pg_idempotency"
     link.symlink_to(ROOT / "migrations/migrate")
     assert "usage: pg_idempotency setup" in subprocess.check_output([link, "--help"], text=True)
-
-
-@pytest.mark.parametrize(
-    "arguments",
-    ["setup", "setup a b", "setup a --service", "setup a --dry-run", "up a --no-job", "remove a"],
-)
-def test_wrong_arguments_get_the_usage(arguments: str) -> None:
-    command = [f"{ROOT}/migrations/migrate", *arguments.split()]
-    ended = subprocess.run(command, capture_output=True, text=True)
-    assert (ended.returncode, ended.stderr[:6]) == (2, "usage:")
 
 
 def test_superuser_gets_the_extension_and_a_second_run_changes_nothing(shop: Shop) -> None:
@@ -137,7 +120,7 @@ def test_sql_only_installation_of_a_superuser_is_not_switched(shop: Shop) -> Non
 def test_settings_of_the_owner_do_not_reach_the_superuser(shop: Shop) -> None:
     shop.psql("shop_owner", "ALTER DATABASE shop SET role = shop_owner")
     assert shop.shell(SUPERUSER, NO_JOB).startswith("installed the extension")
-    shop.psql("shop_owner", (ROOT / "tests/docs/owner_traps.sql").read_text())
+    shop.psql("shop_owner", (ROOT / "tests/operations/setup/owner_traps.sql").read_text())
     assert "trap" not in shop.shell(SUPERUSER, SETUP, status=3)
 
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests of the installation beside an application: its tables, its history, its privileges, and a
 # schema of our own.
-. "$(dirname "$0")/../support/lib.sh"
+. "$(dirname "$0")/../../support/lib.sh"
 
 PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 next=0

@@ -7,18 +7,18 @@ the manual. Each row starts from a copy of the whole server, because remedies ch
 from __future__ import annotations
 
 import json
-import os
 import re
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import psycopg
 import pytest
 from harness import wait_until
+from jobs import run_jobs, with_jobs
 from manual import example
 from remedies import BOTH, OTHER_JOB, OWNER, REPLAY, SETUP, Fault, request, runs
-from stock_server import SUPERUSER, Shop, stock_server
+from setup_command import admin, save_password_on_server
+from stock_server import SUPERUSER, Server, Shop
 
 RUNS = runs()
 PROBES = {
@@ -40,41 +40,15 @@ def type_lines(shop: Shop, text: str) -> None:
     for number, part in enumerate(re.split(r"(?m)^ *\$ (.*)$", text)):
         if number % 2:
             command = re.sub(r"\S*/(?=migrations/)", "", part)
-            said = shop.shell(SUPERUSER, variables + command)
+            if SETUP in command:
+                said = with_jobs(shop, command)
+            else:
+                said = shop.shell(SUPERUSER, variables + command)
         elif part.strip():
             said = shop.psql(role, part.replace("<logins>", LOGINS))
         else:
             continue
         type_lines(shop, "".join(re.findall("makes your backups, run: (.*)", said)))
-
-
-def error_of_job(shop: Shop, role: str, command: str) -> str:
-    login = f"host=localhost port={shop.server.port} dbname=shop user={role}"
-    passwords = f"{shop.server.folder}/.pgpass"
-    try:
-        with psycopg.connect(login, passfile=passwords, autocommit=True) as session:
-            session.execute(command)
-    except psycopg.Error as error:
-        return str(error) if error.sqlstate else "connection failed"
-    return ""
-
-
-def run_jobs(shop: Shop) -> list[str]:
-    """Logs in and records runs as pg_cron would, but at once. Returns the jobs that succeeded."""
-    succeeded = []
-    [(database,)] = shop.sql(SUPERUSER, "SHOW cron.database_name")
-    with shop.connect(SUPERUSER, database=database) as cron:
-        jobs = cron.execute("SELECT jobid, jobname, username, command FROM cron.job WHERE active")
-        for job, name, role, command in jobs.fetchall():
-            error = error_of_job(shop, role, command)
-            record = """INSERT INTO cron.job_run_details
-                SELECT jobid, nextval('cron.runid_seq'), 0, database, username, command,
-                  %s, %s, now(), now()
-                FROM cron.job WHERE jobid = %s"""
-            cron.execute(record, ["failed" if error else "succeeded", error, job])
-            if not error:
-                succeeded.append(name)
-    return sorted(succeeded)
 
 
 def findings(shop: Shop, role: str = SUPERUSER) -> list[dict[str, Any]]:
@@ -140,41 +114,29 @@ def set_up(shop: Shop, way: str) -> None:
     exporter = example("monitoring-role").replace("doctor", "exporter")
     shop.psql(SUPERUSER, monitor + support + exporter + example("production-backup-role"))
     shop.save_password("*")
-    shop.psql(SUPERUSER, OTHER_JOB, "postgres")
-    add_password = "sudo -u postgres sh -c 'cat >>$HOME/.pgpass'"
-    shop.shell(SUPERUSER, add_password, stdin="*:*:*:support:change-me\n")
+    admin(shop, OTHER_JOB)
+    save_password_on_server(shop, "support")
     shop.sql("shop_app", request("first", "reply.next = 'run'"))
     run_jobs(shop)
     assert findings(shop) == []
 
 
 @pytest.fixture(scope="module")
-def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
-    with stock_server() as server, pytest.MonkeyPatch.context() as patch:
-        # psql starts three times as fast without the wrapper of Debian.
-        programs = Path(server.folder, "bindir").read_text().strip()
-        shortcuts = tmp_path_factory.mktemp("bin")
-        for name in ("psql", "pg_dump"):
-            (shortcuts / name).symlink_to(Path(programs, name))
-        patch.setenv("PATH", str(shortcuts), prepend=os.pathsep)
-        for way in BOTH:
-            shop = Shop(server, tmp_path_factory.mktemp("shop"))
-            shop.shell(SUPERUSER, "sudo pg_conftool set cron.max_running_jobs 0")
-            shop.shell(SUPERUSER, "sudo pg_conftool set ssl off")  # a row logs in many times
-            shop.shell(SUPERUSER, example("setup-cron-load"))
-            set_up(shop, way)
-            save = f"mkdir {way}; cp -a data {way}; mv .pgpass {way}; cd {way}; rm -r {TEMPLATES}"
-            while_stopped(shop, save)
-            shop.psql(SUPERUSER, "DROP EXTENSION pg_cron", "postgres")
-        yield shop
+def shop(cron_server: Server, tmp_path_factory: pytest.TempPathFactory) -> Shop:
+    """The server's folder has a copy of its data for each installation."""
+    for way in BOTH:
+        shop = Shop(cron_server, tmp_path_factory.mktemp("shop"))
+        set_up(shop, way)
+        save = f"mkdir {way}; cp -a data {way}; mv .pgpass {way}; cd {way}; rm -r {TEMPLATES}"
+        while_stopped(shop, save)
+        admin(shop, "DROP EXTENSION pg_cron")
+    return shop
 
 
 @pytest.mark.parametrize("name, way", [(name, way) for name in RUNS for way in RUNS[name].ways])
 def test_remedy_cures_and_harms_nobody(shop: Shop, name: str, way: str) -> None:
     fault = RUNS[name]
     restore = f"mv {TEMPLATES} .; rm -r data; cp -a {way}/data {way}/.pgpass .; mv 1 4 data/base"
-    if SETUP in fault.found:  # that command waits for a real run
-        restore += "; sed -i /^cron.max_running_jobs/d data/postgresql.conf"
     while_stopped(shop, restore, "immediate")
     type_lines(shop, fault.commands)
     if "job-" in name:
