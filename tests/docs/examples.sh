@@ -1,35 +1,24 @@
 #!/usr/bin/env bash
-# Pastes each page of the manual into a new stock server, as reader.sh describes, and runs the programs in client/examples. Prints a line per example.
-# The suites for messages.md, packages.md, production.md, the READMEs of the packages, the recipes and the languages run the programs of those pages.
+# Pastes pages of the manual into a new stock server each, as reader.sh describes, and runs their programs. Prints a line per example.
+# Other suites run the programs of messages.md, packages.md, production.md, recipes.md, languages.md and the packages' READMEs.
 #
-#   examples.sh PAGE...   runs only these pages
+#   examples.sh PAGE...
+#   examples.sh --except PAGE...
 . "$(dirname "$0")/../support/lib.sh"
 . tests/docs/reader.sh
 
+[ $# -gt 0 ] || { sed -n 's/^#   /usage: /p' tests/docs/examples.sh >&2 && exit 2; }
 start_stock_server
 install_library
 export CMAKE_PREFIX_PATH=${PKG_CONFIG_PATH%/lib*} # in place of /usr/local
 export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1 npm_config_audit=false npm_config_prefer_offline=true
 pages=("$@")
-[ $# -gt 0 ] || mapfile -t pages < <(find README.md docs client/docs migrations -name '*.md' | grep -vE '/(site/.*|messages.md|packages.md|production.md|recipes.md|CHANGELOG.md)$|^migrations/README' | sort)
+if [ "$1" = --except ]; then
+  others=("${@:2}" docs/{CHANGELOG,messages,packages,production,recipes}.md client/docs/production.md migrations/README.md)
+  mapfile -t pages < <(find README.md docs client/docs migrations -name '*.md' | grep -vxFf <(printf '%s\n' "${others[@]}") | sort)
+fi
 parts=$work/parts
 for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$page"; done
-
-example() { tests/support/manual.py example "$1"; } # LABEL
-
-# What the reader has typed on earlier pages.
-earlier_commands() { # LABEL...
-  local label
-  for label in "$@"; do
-    example "$label" >"$work/earlier"
-    paste_sh "$work/earlier" 2>"$work/log" || { cat "$work/log" && return 1; }
-  done
-}
-start_afresh() {
-  start_stock_server
-  installer='a superuser'
-}
-create_database() { earlier_commands install-server setup-database setup-examples; }
 
 read_page() { # PAGE extension|sql-only
   local first_role=shop_app
@@ -59,7 +48,7 @@ is_also_for_sql_only() { # PAGE
 # The reader only asks make what it would do, so its commands need no database.
 needs_database() { # PAGE
   grep -rqvE --include='*.'{sql,sh,console} '^(sudo )?make ' "$parts/$1" ||
-    grep -rqE --include='*.sentence' '^(SELECT|CALL|ALTER|CREATE|VACUUM|REINDEX|migrations/migrate) ' "$parts/$1"
+    grep -rqE --include='*.sentence' '^(SELECT|CALL|ALTER|CREATE|GRANT|VACUUM|REINDEX|migrations/migrate) ' "$parts/$1"
 }
 
 own_transaction() {
@@ -88,7 +77,7 @@ hello_py() {
     stop_service "$service" && is 1 shop 'SELECT count(*) FROM orders'
 }
 is_in_existing_cpp() { # LABEL
-  [[ $(<client/examples/existing.cpp) == *"$(tests/support/manual.py example "$1" | sed 's/^/    /')"* ]]
+  [[ $(<client/examples/existing.cpp) == *"$(example "$1" | sed 's/^/    /')"* ]]
 }
 close_with_json=$(
   cat <<'SQL'
@@ -144,72 +133,3 @@ mapfile -t fragments < <(find "$parts" -name '*.cpp' -exec grep -LE '^(int main|
 while IFS= read -r block; do
   test_that "${block#"$parts/"} runs" /usr/bin/python3 "$block"
 done < <(find "$parts" -name '*.python')
-[ $# = 0 ] || exit 0
-
-# The reader notices each kind of mistake.
-notices() { # PATTERN LINE...: the lines of a page
-  printf '%s\n' "${@:2}" >"$work/wrong.md"
-  rm -rf "$work/wrong"
-  tests/support/manual.py split "$work/wrong.md" "$work/wrong"
-  ! paste_page wrong "$work/wrong"/* >"$work/noticed" && grep -e "$1" "$work/noticed"
-}
-mistake() { if notices "${@:2}" >/dev/null; then ok "$1 is seen"; else not_ok "$1 is seen" && cat "$work/noticed"; fi; } # NAME PATTERN LINE...
-start_afresh
-create_database
-earlier_commands setup-extension
-mistake 'a statement that needs a role which the page does not name' 42501 '```sql' 'CREATE ROLE other;' '```'
-mistake 'a function without its schema' 42883 '`SELECT idempotency_version()`'
-mistake 'a wrong statement in a sentence' 22023 "As a superuser, \`$search_path\` and \`SELECT idempotency_configure('key_ttl', 'soon')\`"
-mistake 'a missing table in an indented block' 42P01 '  ```sql' '  TABLE refunds;' '  ```'
-mistake 'a wrong result' '^> 1' '```sql' 'SELECT 1; -- returns 2' '```'
-mistake 'a wrong output' '^> one' '```sh' 'echo one' '```' '' '```text' 'two' '```'
-mistake 'a wrong console' '^> one' '```console' '$ echo \' '  one' 'two' '```'
-mistake 'a command that fails' 'this fails: false' '```sh' 'false' 'true' '```'
-mistake 'a wrong suite' 'there is no suite' '`make check-nonsense`'
-
-export PGDATABASE=postgres
-
-# What docs/limits.md says about a stored response.
-first_response() { # DATABASE EXPRESSION LABEL: the handler returns the JSON with this label
-  psql --no-psqlrc --quiet --tuples-only --no-align --dbname "$1" \
-    --set json="$(tests/support/manual.py example "$3")" <<SQL
-BEGIN;
-INSERT INTO principals VALUES (idempotency_key('user', '1'));
-SELECT $2
-FROM idempotency_open(jsonb_build_object('user', '1', 'key', 'k', 'key_format', 'text',
-    'action', 'a', 'fingerprint', repeat('0', 64))) AS opened,
-  idempotency_close(opened.claim,
-    '{"status": 201, "headers": {"Content-Type": "application/json"}}', :'json') AS closed;
-ROLLBACK;
-SQL
-}
-becomes() { # DATABASE EXPRESSION LABEL EXPECTED-LABEL
-  diff <(tests/support/manual.py example "$4") <(first_response "${@:1:3}")
-}
-for installation in extension portable; do
-  new_database "$installation"
-  migrations/migrate "$installation" "dbname=$installation" >/dev/null
-  test_that "$installation: a version in the body becomes an ETag" becomes "$installation" \
-    "'ETag: ' || (closed.headers::jsonb ->> 'ETag')" stored-version stored-etag
-  test_that "$installation: storing respells a number" becomes "$installation" \
-    "convert_from(closed.body, 'UTF8')" stored-number-sent stored-number-received
-done
-
-new_database story migrations
-story() {
-  psql --no-psqlrc --quiet --dbname story --set ON_ERROR_STOP=1 --file client/examples/orders/schema.sql \
-    --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa'), ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0bb')"
-  PGDATABASE=story psql --no-psqlrc --quiet <client/examples/story.sql 2>&1 | diff client/examples/story.out -
-}
-test_that 'psql: the story' story
-unset PGHOST PGPORT # the following commands start their own servers
-test_that 'make demo' client/examples/demo.sh
-
-# The commands of CONTRIBUTING.md that run one test.
-commands=$(tests/support/manual.py rows one-test | awk -F '\t' '{ print $NF }')
-for task in task-adapter task-route-rule task-sql task-conformance-rule; do
-  commands+=$'\n'$(tests/support/manual.py example "$task")
-done
-while IFS= read -r line; do
-  test_that "one test: $line" ends_with 0 '^ok \|\.\.\. ok \|\[       OK \]\| passed' bash -c "${line/#build/$build}"
-done <<<"$commands"

@@ -1,4 +1,4 @@
-# A reader who pastes a page from top to bottom into a terminal and into psql. examples.sh sources this file after lib.sh.
+# A reader who pastes a page from top to bottom into a terminal and into psql. Source this file after lib.sh.
 #
 # - The server has Debian's defaults. Commands run as the role that their section has named last, or else the page's introduction, in
 #   the words of ROLE in manual.py. If the page names none, they run as shop_app.
@@ -7,10 +7,14 @@
 # - After the page has linked to our search path, each session begins with it, except a superuser's in the SQL-only installation.
 # - sh and console blocks run in one shell per page, in a folder like the checkout. Port 8080 is replaced with a free one.
 # - A block of C++ or CMake whose first line is a comment with a file name is saved under that name.
-# - Statements and commands inside of a sentence run too. A word such as pid stands for a value there, so an unknown column is no error.
+# - Statements and commands inside of a sentence run too.
+# - What would build the project or change the machine does not run. It gets a line "# not run", and never an "ok".
 # shellcheck shell=bash
 
-search_path=$(tests/support/manual.py example setup-search-path)
+example() { tests/support/manual.py example "$1"; } # LABEL
+
+search_path=$(example setup-search-path)
+export NOT_RUN=$work/not_run # tests/support/stock/sudo adds to this list too
 port=$(free_port)
 project=$PWD
 checkout=$work/pg_idempotency
@@ -57,12 +61,9 @@ paste_sql() { # FILE
   fi
 }
 statement_works() { # STATEMENT
-  type_sql "$1" >"$work/printed" && ! grep '^ERROR:' "$work/printed" | grep -v '^ERROR:  42703'
+  type_sql "$1" >"$work/printed" && ! grep '^ERROR:' "$work/printed"
 }
 
-wait_for_service() {
-  await_port "$port" "$service" || return 1
-}
 # A page sleeps only until pg_cron's next run, which the test moves to the next minute.
 wait_for_cron() {
   sql postgres "SELECT cron.alter_job(jobid, '* * * * *') FROM cron.job" 'DELETE FROM cron.job_run_details' >/dev/null
@@ -73,18 +74,35 @@ type_command() { # COMMAND
   command=${command//\~\/pg_idempotency/$checkout}
   command=${command//\~\/shop/$work/shop}
   command=${command//\~\/.pgpass/$PGPASSFILE}
+  local listed
+  listed=$(wc -l <"$NOT_RUN")
   case $command in
-    'make '*) (cd "$project" && eval "make --dry-run ${command#*make }") >/dev/null ;;
-    'docker '*) ;;     # tests/packaging/first_hour.sh runs the commands of the Dockerfile
-    'micromamba '*) ;; # tests/packaging/without_root_test.py types this one
-    'sudo apt-get update') ;;
-    # These need a Mac, so only the workflow's job macos types them.
-    'brew '* | *'(brew --prefix '*) ;;
-    'kill $!') stop_service "$service" && service='' ;; # here, $! can be psql
-    'sleep '*) wait_for_cron ;;
-    *' &') eval "$command" >/dev/null && service=$! && wait_for_service ;;
+    # The suites first_hour, anywhere, packages and sizing run these. Here, make only has to know their goals.
+    'make '* | 'sudo make '*)
+      not_run "$1" && command=${command#*make } &&
+        (cd "$project" && eval "make --dry-run BUILD=$work/build ${command%%&&*}") >/dev/null
+      ;;
+    'sudo apt-get update' | 'micromamba '*) not_run "$1" ;;      # the suites first_hour and without_root run these
+    'docker '* | 'brew '* | *'(brew --prefix '*) not_run "$1" ;; # no suite has a container engine or a Mac
+    'kill $!') stop_service "$service" && service='' ;;          # here, $! can be psql
+    'sleep '*) not_run "$1" && wait_for_cron ;;
+    *' &') eval "$command" >/dev/null && service=$! && await_port "$port" "$service" ;;
     *) eval "$command" ;;
-  esac
+  esac || return
+  [ "$(wc -l <"$NOT_RUN")" != "$listed" ] || echo "${1%%$'\n'*}" >>"$work/ran"
+}
+not_run() { echo "${1%%$'\n'*}" >>"$NOT_RUN"; } # COMMAND
+
+# As test_that, for a function that types commands. An "ok" names the first command that has run, so it needs one.
+test_commands() { # PLACE FUNCTION ARGUMENT
+  : >"$work/ran"
+  : >"$NOT_RUN"
+  if ! "${@:2}" >"$work/log" 2>&1; then
+    not_ok "$1" && cat "$work/log"
+  elif [ -s "$work/ran" ]; then
+    ok "$1: $(head -n 1 "$work/ran")"
+  fi
+  sed 's/^/# not run: /' "$NOT_RUN"
 }
 
 # Types the commands of a block, and writes the other lines to $work/shown. A command goes on until the shell accepts it.
@@ -114,41 +132,46 @@ paste_console() { # FILE
   diff --ignore-case --ignore-trailing-space --ignore-blank-lines "$work/shown" "$work/printed"
 }
 
-paste_sentence() { # NAME CODE
+paste_sentence() { # PLACE CODE
   case $2 in
     "$search_path") first_statement=$2 ;;
     # These need a cluster with Citus, and PostgREST's own schema.
-    *migrations/citus* | *keyed.claim*) ;;
-    # cron_test.py follows the security notice, on an installation in public.
-    *cron.unschedule\(jobid* | 'CALL public.'*) ;;
-    'make '[a-z]*) test_that "$1" type_command "$2" ;;
-    'migrations/migrate '*user=shop_owner*) [ "$installer" != shop_owner ] || test_that "$1" type_command "$2" ;;
-    'migrations/migrate '*dbname=shop*) test_that "$1" type_command "$2" ;;
-    'GRANT idempotency_app TO '[a-z]*) test_that "$1" statement_works "$2" ;;
-    'SELECT '*\(* | 'SELECT '*' FROM '* | 'CALL '[a-z]* | 'VACUUM '[a-z]* | 'REINDEX '[A-Z]* | 'ALTER '[A-Z]*' '[a-z]*)
-      test_that "$1" statement_works "$2"
+    *migrations/citus* | *keyed.claim*) echo "# not run: $2" ;;
+    # The tests of the set-up follow the security notice, on an installation in public.
+    *cron.unschedule\(jobid* | 'CALL public.'*) echo "# not run: $2" ;;
+    # The page explains these two names.
+    *'(principal::text, '*)
+      test_that "$1: $2" statement_works "$2 FROM gen_random_uuid() AS principal, CAST('01890a5d-ac96-7b7c-8f89-37c3d0a6c001' AS text) AS key"
+      ;;
+    'make '[a-z-]*) test_commands "$1" type_command "$2" ;;
+    'migrations/migrate '*user=shop_owner*) [ "$installer" != shop_owner ] || test_commands "$1" type_command "$2" ;;
+    'migrations/migrate '*dbname=shop*) test_commands "$1" type_command "$2" ;;
+    'SELECT '*\(* | 'SELECT '*' FROM '* | 'CALL '[a-z]* | 'VACUUM '[a-z]* | 'REINDEX '[A-Z]* | 'ALTER '[A-Z]*' '[a-z]* | 'GRANT idempotency_app TO '[a-z]*)
+      test_that "$1: $2" statement_works "$2"
       ;;
   esac
 }
 
-# Another way to install is an alternative to the first one of the page, so set_up_test.py and cron_test.py give each a database.
-is_another_installation() { grep -qE '^(migrations/migrate (portable|extension|setup|.* --schema) |CREATE EXTENSION pg_idempotency )' "$1"; } # FILE
-
-# The README quotes the job that setup has scheduled. cron_test.py compares the two, and schedules the job by hand.
-is_another_job() { grep -q '^SELECT cron.schedule_in_database' "$1"; } # FILE
+# The page has made its installation and its job by then, so the tests of the set-up give each alternative a database.
+is_an_alternative() { # FILE
+  grep -qE '^(migrations/migrate (portable|extension|setup|.* --schema) |CREATE EXTENSION pg_idempotency |SELECT cron.schedule_in_database)' "$1"
+}
+calls_a_tool() { grep -qE '^\$ idempotency-(doctor|verify)' "$1"; } # FILE: the suite of that tool types it
 
 file_name_of() { sed -nE '1s,^(//|#) (\w+\.\w+)$,\2,p' "$1"; } # BLOCK
 
 # Prints a line per part. A subshell, so that a page cannot use the variables of another one.
 paste_page() ( # NAME PART...: the files that manual.py split has written
-  local part name code first_statement='' service='' role_of_page=${first_role:-shop_app} is_introduction=yes
+  local part place code first_statement='' service='' role_of_page=${first_role:-shop_app} is_introduction=yes
   cd "$checkout"
   log_in "$role_of_page"
   for part in "${@:2}"; do
-    name=${part##*/} name=$((10#${name%%_*}))
+    place=${part##*/} place="$1, line $((10#${place%%_*}))"
     IFS= read -r code <"$part" || true
-    name="$1, line $name: $code"
-    if is_another_installation "$part" || is_another_job "$part"; then continue; fi
+    if is_an_alternative "$part" || calls_a_tool "$part"; then
+      echo "# not run: $code"
+      continue
+    fi
     case $part in
       *.heading)
         close_session
@@ -158,15 +181,29 @@ paste_page() ( # NAME PART...: the files that manual.py split has written
         log_in "$code"
         [ -z "$is_introduction" ] || role_of_page=$code
         ;;
-      *.sentence) paste_sentence "$name" "$code" ;;
-      *.sql) test_that "$name" paste_sql "$part" ;;
+      *.sentence) paste_sentence "$place" "$code" ;;
+      *.sql) test_that "$place: $code" paste_sql "$part" ;;
       *.cpp | *.cmake) [ -z "$(file_name_of "$part")" ] || sed "s/8080/$port/" "$part" >"$(file_name_of "$part")" ;;
-      *.sh) test_that "$name" paste_sh "$part" ;;
-      # Other suites type the commands of these tools.
-      *.console) grep -qE '^\$ idempotency-(doctor|verify)' "$part" || test_that "$name" paste_console "$part" ;;
+      *.sh) test_commands "$place" paste_sh "$part" ;;
+      *.console) test_commands "$place" paste_console "$part" ;;
     esac
   done
   close_session
   [ -z "$service" ] || stop_service "$service"
   exit "$failed"
 )
+
+# What the reader has typed on earlier pages.
+earlier_commands() { # LABEL...
+  local label
+  : >"$NOT_RUN"
+  for label in "$@"; do
+    example "$label" >"$work/earlier"
+    paste_sh "$work/earlier" 2>"$work/log" || { cat "$work/log" && return 1; }
+  done
+}
+start_afresh() {
+  start_stock_server
+  installer='a superuser'
+}
+create_database() { earlier_commands install-server setup-database setup-examples; }
