@@ -6,6 +6,7 @@ enable_testing()
 
 set(build ${CMAKE_BINARY_DIR}/..)
 set(pytest /usr/bin/python3 -B -m pytest --verbose)
+set(rules tests/conformance/apps/run.sh) # runs the conformance rules against the services that it names
 
 # Adds a suite to the group that is being read. make check-NAME runs it, and the suites NAME.PART too.
 #

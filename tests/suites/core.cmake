@@ -29,14 +29,11 @@ suite(operations.plans SECONDS 51 BUILDS extension INSTALLS @pytest RUNS ${pytes
 suite(operations.shortcuts SECONDS 15 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/bench/shortcuts_test.py)
 
 # Each way to install works, also beside the tables of an application, and ends with a job that has run.
-suite(migrations SECONDS 35 BUILDS extension INSTALLS @pytest RUNS tests/operations/migrations.sh)
-suite(installation SECONDS 32 BUILDS extension INSTALLS @pytest RUNS tests/operations/installation.sh)
-suite(installation.owner SECONDS 21 BUILDS extension INSTALLS @pytest RUNS tests/operations/schema_owner.sh)
-suite(cron SECONDS 30 BUILDS extension INSTALLS @pytest @cron RUNS tests/operations/cron.sh)
-suite(setup SECONDS 81 BUILDS extension idempotency-doctor INSTALLS @pytest
-  RUNS ${pytest} tests/docs/setup_command_test.py)
-suite(setup.job SECONDS 170 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
-  RUNS ${pytest} tests/docs/setup_job_test.py)
+suite(setup SECONDS 120 BUILDS extension installed INSTALLS @pytest
+  RUNS ${pytest} tests/operations/setup/command_test.py tests/operations/setup/guide_test.py)
+suite(setup.job SECONDS 120 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
+  RUNS ${pytest} tests/operations/setup/job_test.py tests/operations/setup/pg_cron_test.py)
+suite(setup.migrate SECONDS 100 BUILDS extension INSTALLS @pytest @cron RUNS tests/operations/setup/run.sh)
 
 # A database of each release can be updated, and its keys replay.
 suite(upgrade SECONDS 347 BUILDS extension INSTALLS @services RUNS tests/operations/upgrade/run.sh)
@@ -53,18 +50,17 @@ suite(pool_exit SECONDS 62 BUILDS extension short_job INSTALLS @pytest
 suite(pool_exit.plugin SECONDS 4 BUILDS extension plugin_host INSTALLS @pytest
   RUNS ${pytest} tests/faults/pool_exit_test.py -k plugin)
 
-# Each library keeps the conformance rules, replays the responses of each other library, and finishes its steps.
+# Each library keeps the conformance rules, replays the responses of each other library, and finishes its steps. Node,
+# Python and Rails have the SQL-only installation here, to which their READMEs lead.
 suite(stage SECONDS 59 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS tests/conformance/stage/run.sh)
-suite(node.protocol SECONDS 77 BUILDS extension INSTALLS @protocol @node RUNS tests/conformance/apps/run.sh express)
-suite(python.django SECONDS 98 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS tests/conformance/apps/run.sh django)
-suite(python.protocol SECONDS 71 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS tests/conformance/apps/run.sh fastapi)
-suite(rails.protocol SECONDS 67 BUILDS extension INSTALLS @protocol @rails RUNS tests/conformance/apps/run.sh rails)
-suite(middleware.go SECONDS 47 BUILDS extension INSTALLS @protocol RUNS tests/conformance/apps/run.sh go,go_atomic)
-suite(middleware.java SECONDS 112 BUILDS extension INSTALLS @protocol
-  RUNS tests/conformance/apps/run.sh java,spring_atomic)
+suite(node.express SECONDS 80 BUILDS extension INSTALLS @protocol @node RUNS env INSTALLATION=portable ${rules} express)
+suite(python.flask SECONDS 65 BUILDS extension INSTALLS @protocol @frameworks
+  RUNS env INSTALLATION=portable ${rules} flask)
+suite(rails.sql_only SECONDS 70 BUILDS extension INSTALLS @protocol @rails
+  RUNS env INSTALLATION=portable ${rules} rails)
+suite(go.rules SECONDS 47 BUILDS extension INSTALLS @protocol RUNS ${rules} go,go_atomic)
+suite(java.rules SECONDS 112 BUILDS extension INSTALLS @protocol RUNS ${rules} java,spring_atomic)
 suite(across SECONDS 42 BUILDS extension stage_service idempotency_protocol INSTALLS @services
   RUNS tests/conformance/across/run.sh)
 

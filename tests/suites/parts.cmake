@@ -1,28 +1,30 @@
 # What .ci/run adds to make check: the own tests of each package, adapter and tool, and the examples of the manual.
 
-# The Node package passes its tests and keeps the work of random handlers. Each of its frameworks keeps the rules
-# about HTTP.
+# The Node package passes its tests, keeps the work of random handlers, and keeps the conformance rules with the
+# extension. The frameworks that share their core with Express run only the rules about HTTP and frameworks.
 suite(node.package SECONDS 427 BUILDS extension idempotency-fingerprint INSTALLS @protocol @node
   RUNS npm test --prefix client/node)
 suite(node.random SECONDS 50 BUILDS extension INSTALLS @protocol @node RUNS client/node/test/random/run.sh)
 suite(node.payments SECONDS 25 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/run.sh payments steps 50)
-suite(node.nest SECONDS 110 BUILDS extension INSTALLS @protocol @node RUNS tests/conformance/apps/run.sh nest)
-suite(node.koa SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS tests/conformance/apps/run.sh koa)
-suite(node.fastify SECONDS 70 BUILDS extension INSTALLS @protocol @node RUNS tests/conformance/apps/run.sh fastify)
-suite(node.hono SECONDS 73 BUILDS extension INSTALLS @protocol @node RUNS tests/conformance/apps/run.sh hono)
+suite(node.express_4 SECONDS 77 BUILDS extension INSTALLS @protocol @node RUNS ${rules} express_4)
+suite(node.nest SECONDS 110 BUILDS extension INSTALLS @protocol @node RUNS ${rules} nest)
+suite(node.koa SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS ${rules} koa)
+suite(node.fastify SECONDS 70 BUILDS extension INSTALLS @protocol @node RUNS ${rules} fastify)
+suite(node.hono SECONDS 73 BUILDS extension INSTALLS @protocol @node RUNS ${rules} hono)
 
 # So do the packages for Python and Rails.
 suite(python.package SECONDS 318 BUILDS extension idempotency-fingerprint INSTALLS @protocol @frameworks
   RUNS ${pytest} client/python/tests)
-suite(python.flask SECONDS 62 BUILDS extension INSTALLS @protocol @frameworks RUNS tests/conformance/apps/run.sh flask)
+suite(python.django SECONDS 98 BUILDS extension INSTALLS @protocol @frameworks RUNS ${rules} django)
+suite(python.fastapi SECONDS 71 BUILDS extension INSTALLS @protocol @frameworks RUNS ${rules} fastapi)
+suite(rails.extension SECONDS 67 BUILDS extension INSTALLS @protocol @rails RUNS ${rules} rails)
 suite(rails.package SECONDS 169 BUILDS extension idempotency-fingerprint INSTALLS @protocol @rails
   RUNS ruby client/ruby/test/all.rb)
 
 # The packages for Go and Java pass their linters, and fit their frameworks.
-suite(middleware.go_package SECONDS 183 BUILDS extension INSTALLS @protocol RUNS tests/conformance/apps/go/check.sh)
-suite(middleware.java_package SECONDS 478 BUILDS extension INSTALLS @protocol RUNS client/java/tests/run.sh)
-suite(middleware.java_jetty SECONDS 57 BUILDS extension INSTALLS @protocol
-  RUNS tests/conformance/apps/run.sh java_jetty)
+suite(go.package SECONDS 183 BUILDS extension INSTALLS @protocol RUNS tests/conformance/apps/go/check.sh)
+suite(java.package SECONDS 478 BUILDS extension INSTALLS @protocol RUNS client/java/tests/run.sh)
+suite(java.jetty SECONDS 57 BUILDS extension INSTALLS @protocol RUNS ${rules} java_jetty)
 
 # The driver for libpqxx conforms, and keeps the work of random handlers, also when connections are cut.
 suite(libpqxx SECONDS 190 BUILDS extension idempotency_protocol INSTALLS @protocol @adapters RUNS tests/libpqxx/run.sh)
@@ -38,12 +40,12 @@ suite(http_servers.temporaries SECONDS 10 BUILDS extension installed orders_serv
 # standby.
 suite(failover.stage SECONDS 90 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS tests/conformance/stage/run.sh failover)
-suite(failover.python SECONDS 325 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS tests/conformance/apps/run.sh --failover flask,django,fastapi)
-suite(failover.node SECONDS 124 BUILDS extension INSTALLS @protocol @node
-  RUNS tests/conformance/apps/run.sh --failover express)
-suite(failover.rails SECONDS 100 BUILDS extension INSTALLS @protocol @rails
-  RUNS tests/conformance/apps/run.sh --failover rails)
+foreach(framework django fastapi flask)
+  suite(failover.${framework} SECONDS 108 BUILDS extension INSTALLS @protocol @frameworks
+    RUNS ${rules} --failover ${framework})
+endforeach()
+suite(failover.node SECONDS 124 BUILDS extension INSTALLS @protocol @node RUNS ${rules} --failover express)
+suite(failover.rails SECONDS 100 BUILDS extension INSTALLS @protocol @rails RUNS ${rules} --failover rails)
 suite(slow_server.stage SECONDS 95 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS tests/conformance/stage/run.sh slow stalled_standby_is_waited_for own_stalled_standby_is_waited_for)
 
@@ -58,21 +60,24 @@ suite(operations.locale SECONDS 28 BUILDS extension INSTALLS @pytest @frameworks
 # Each tool finds what it should. Each command that the doctor or a hint prints cures its fault, and breaks nothing
 # else.
 suite(doctor SECONDS 221 BUILDS extension idempotency-doctor INSTALLS @pytest @cron RUNS tests/tools/doctor/run.sh)
-suite(remedies SECONDS 228 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
-  RUNS ${pytest} tests/docs/remedies_test.py)
+suite(setup.remedies SECONDS 140 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
+  RUNS ${pytest} tests/operations/setup/remedies_test.py)
 suite(verify SECONDS 67 BUILDS extension idempotency-verify INSTALLS @pytest @frameworks RUNS tests/tools/verify/run.sh)
 suite(passwords SECONDS 2 BUILDS extension installed INSTALLS @pytest RUNS ${pytest} tests/tools/passwords_test.py)
 suite(fingerprint SECONDS 27 BUILDS extension unit_tests idempotency-fingerprint INSTALLS @pytest
   RUNS tests/tools/fingerprint.sh)
-suite(production.set_up SECONDS 208 BUILDS extension installed INSTALLS @pytest @cron
-  RUNS ${pytest} tests/docs/set_up_test.py)
-suite(production.cron SECONDS 106 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
-  RUNS ${pytest} tests/docs/cron_test.py)
 
 # Each command and program in the manual works on a server with Debian's defaults. The client to copy keeps its key
 # until it knows the outcome.
-suite(examples SECONDS 1784 BUILDS extension all INSTALLS @services @adapters @cron @headers
-  RUNS tests/docs/examples.sh)
+set(needs BUILDS extension installed INSTALLS @services @adapters @cron @headers)
+set(long_pages README.md docs/getting-started.md docs/operating.md docs/setup.md docs/stage.md docs/upgrading.md)
+foreach(page IN LISTS long_pages)
+  cmake_path(GET page STEM name)
+  suite(examples.${name} SECONDS 80 ${needs} RUNS tests/docs/examples.sh ${page})
+endforeach()
+suite(examples.other_pages SECONDS 100 ${needs} RUNS tests/docs/examples.sh --except ${long_pages})
+suite(examples.reader SECONDS 20 BUILDS extension INSTALLS @pytest RUNS tests/docs/reader_test.sh)
+suite(examples.stored SECONDS 10 BUILDS extension INSTALLS @pytest RUNS tests/docs/stored_responses.sh)
 suite(client SECONDS 31 BUILDS extension INSTALLS @protocol @node RUNS tests/docs/client.mjs)
 
 # Programs build on an installed library, with CMake and pkg-config, and make uninstall removes only what make install

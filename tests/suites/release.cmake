@@ -41,6 +41,10 @@ suite(instructions SECONDS 240 BUILDS extension INSTALLS @valgrind RUNS tests/be
 suite(bodies SECONDS 600 BUILDS extension INSTALLS @services
   RUNS tests/faults/bodies.sh express,hono,flask,django,fastapi,rails)
 
+# The command behind the manual's figures for disk space and WAL runs.
+suite(sizing SECONDS 700 BUILDS extension INSTALLS @pytest
+  RUNS bash -c "tests/bench/sizing.py && echo 'ok sizing.py runs'")
+
 # The last release's services work with this database, its responses are ours, and the first examples of its manual
 # work.
 suite(upgrade.last_release SECONDS 166 BUILDS extension INSTALLS @services @headers
@@ -74,41 +78,40 @@ suite(production.incident SECONDS 12 BUILDS extension INSTALLS @pytest @framewor
   RUNS ${pytest} tests/docs/incident_test.py)
 suite(production.shutdown SECONDS 92 BUILDS extension INSTALLS @services
   RUNS ${pytest} tests/docs/shutdown_test.py -k "not golang and not java")
-suite(middleware.go_shutdown SECONDS 16 BUILDS extension INSTALLS @protocol
-  RUNS ${pytest} tests/docs/shutdown_test.py -k golang)
-suite(middleware.java_shutdown SECONDS 160 BUILDS extension INSTALLS @protocol
-  RUNS ${pytest} tests/docs/shutdown_test.py -k java)
+suite(go.shutdown SECONDS 16 BUILDS extension INSTALLS @protocol RUNS ${pytest} tests/docs/shutdown_test.py -k golang)
+suite(java.shutdown SECONDS 160 BUILDS extension INSTALLS @protocol RUNS ${pytest} tests/docs/shutdown_test.py -k java)
 suite(transfer SECONDS 60 BUILDS extension INSTALLS @pytest @cron RUNS tests/operations/transfer/run.sh)
 
 # The libraries work with a database in SQL_ASCII.
 file(STRINGS ../conformance/apps/encoding_rules encoding_rules)
 suite(across.encodings SECONDS 29 BUILDS extension INSTALLS @services
-  RUNS env ENCODING=SQL_ASCII tests/conformance/apps/run.sh flask,django,fastapi,rails,express ${encoding_rules})
+  RUNS env ENCODING=SQL_ASCII ${rules} flask,django,fastapi,rails,express ${encoding_rules})
 suite(middleware.encodings SECONDS 13 BUILDS extension INSTALLS @protocol
-  RUNS env ENCODING=SQL_ASCII tests/conformance/apps/run.sh go,java ${encoding_rules})
+  RUNS env ENCODING=SQL_ASCII ${rules} go,java ${encoding_rules})
 
 # Go and Java recover from failovers. Each library waits for a stalled standby, a locked table and a slow trigger.
-suite(middleware.failover SECONDS 115 BUILDS extension INSTALLS @protocol
-  RUNS tests/conformance/apps/run.sh --failover go,java)
+suite(middleware.failover SECONDS 115 BUILDS extension INSTALLS @protocol RUNS ${rules} --failover go,java)
 suite(slow_server.cpp SECONDS 370 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS tests/conformance/stage/run.sh slow)
 suite(slow_server.libpqxx SECONDS 410 BUILDS extension idempotency_protocol INSTALLS @protocol @adapters
   RUNS tests/libpqxx/run.sh slow)
 suite(slow_server.packages SECONDS 620 BUILDS extension INSTALLS @services
-  RUNS tests/conformance/apps/run.sh --slow-server express,flask,django,fastapi,rails)
+  RUNS ${rules} --slow-server express,flask,django,fastapi,rails)
 suite(slow_server.middleware SECONDS 530 BUILDS extension INSTALLS @protocol
-  RUNS tests/conformance/apps/run.sh --slow-server go,go_pq,go_atomic,go_atomic_pq,go_atomic_pgxpool,java,spring_atomic)
+  RUNS ${rules} --slow-server go,go_pq,go_atomic,go_atomic_pq,go_atomic_pgxpool,java,spring_atomic)
+
+# The gem works with Rails 7.2, the newest that Debian has.
+suite(versions.rails SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol @rails
+  RUNS client/ruby/test/versions.sh)
 
 # Further frameworks and drivers conform, mostly with the functions in PL/pgSQL. drogon.oldest runs on Debian 13.
 suite(more_node.protocol SECONDS 90 BUILDS extension INSTALLS @protocol @node
-  RUNS env INSTALLATION=portable tests/conformance/apps/run.sh express,express_4,fastify,hono,hono_middleware,koa,nest)
+  RUNS env INSTALLATION=portable ${rules} express,express_4,fastify,hono,hono_middleware,koa,nest)
 suite(more_node.apps SECONDS 90 BUILDS extension INSTALLS @protocol @node RUNS client/node/test/apps/run.sh)
-suite(next SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS tests/conformance/apps/run.sh next)
+suite(next SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS ${rules} next)
 suite(prisma SECONDS 60 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/prisma.sh)
 suite(more_python SECONDS 90 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS env INSTALLATION=portable tests/conformance/apps/run.sh django,django_atomic,flask,fastapi)
-suite(more_rails SECONDS 90 BUILDS extension INSTALLS @protocol @rails
-  RUNS env INSTALLATION=portable tests/conformance/apps/run.sh rails)
+  RUNS env INSTALLATION=portable ${rules} django,django_atomic,flask,fastapi)
 suite(more_middleware SECONDS 60 BUILDS extension INSTALLS @protocol
-  RUNS env INSTALLATION=portable tests/conformance/apps/run.sh go_pq,go_atomic_pq,go_atomic_pgxpool,java)
+  RUNS env INSTALLATION=portable ${rules} go_pq,go_atomic_pq,go_atomic_pgxpool,java)
 suite(drogon.oldest SECONDS 750 BUILDS extension INSTALLS @pytest RUNS tests/drogon/run.sh trixie)

@@ -9,8 +9,6 @@ suite(versions.node SECONDS 600 BUILDS extension idempotency-fingerprint INSTALL
   RUNS client/node/test/versions.sh)
 suite(versions.python SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol @frameworks
   RUNS client/python/tests/versions.sh)
-suite(versions.rails SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol @rails
-  RUNS client/ruby/test/versions.sh)
 suite(versions.cpp SECONDS 600 BUILDS extension installed orders_server INSTALLS @everything
   RUNS tests/packaging/versions.sh)
 suite(drogon.newest SECONDS 750 BUILDS extension INSTALLS @pytest RUNS tests/drogon/run.sh forky)
@@ -55,43 +53,41 @@ suite(more_middleware.messages SECONDS 60 BUILDS extension INSTALLS @protocol @r
   RUNS env CONSUMERS=go_pgx,go_native,go_postgres,java ${pytest} tests/docs/messages)
 suite(more_middleware.spring SECONDS 60 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable SPRING_BOOT=3.5.16 SPRING_PROFILES_ACTIVE=jpa
-    tests/conformance/apps/run.sh spring_atomic)
+    ${rules} spring_atomic)
 suite(more_middleware.boot_3 SECONDS 60 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable SPRING_BOOT=3.5.16 client/java/tests/run.sh -k transaction_test)
 suite(more_failover SECONDS 60 BUILDS extension INSTALLS @protocol
-  RUNS tests/conformance/apps/run.sh --failover go_pq,go_atomic,go_atomic_pq,go_atomic_pgxpool)
+  RUNS ${rules} --failover go_pq,go_atomic,go_atomic_pq,go_atomic_pgxpool)
 suite(more_failover.defaults SECONDS 60 BUILDS extension INSTALLS @protocol
-  RUNS env FAILOVERS=defaults tests/conformance/apps/run.sh --failover go,go_atomic,go_atomic_pgxpool)
-suite(more_failover.spring SECONDS 60 BUILDS extension INSTALLS @protocol
-  RUNS tests/conformance/apps/run.sh --failover spring_atomic)
+  RUNS env FAILOVERS=defaults ${rules} --failover go,go_atomic,go_atomic_pgxpool)
+suite(more_failover.spring SECONDS 60 BUILDS extension INSTALLS @protocol RUNS ${rules} --failover spring_atomic)
 suite(more_failover.libpqxx SECONDS 60 BUILDS extension idempotency_protocol INSTALLS @protocol @adapters
   RUNS tests/libpqxx/run.sh failover)
 
 # The libraries conform beside Sentry and OpenTelemetry, and behind PgBouncer.
 suite(monitoring.node_sentry SECONDS 100 BUILDS extension INSTALLS @protocol @node
-  RUNS env MONITORING=sentry tests/conformance/apps/run.sh express)
+  RUNS env MONITORING=sentry ${rules} express)
 suite(monitoring.node_opentelemetry SECONDS 100 BUILDS extension INSTALLS @protocol @node
-  RUNS env MONITORING=opentelemetry tests/conformance/apps/run.sh express)
+  RUNS env MONITORING=opentelemetry ${rules} express)
 suite(monitoring.node_comments SECONDS 100 BUILDS extension INSTALLS @protocol @node
-  RUNS env MONITORING=sqlcommenter tests/conformance/apps/run.sh express)
+  RUNS env MONITORING=sqlcommenter ${rules} express)
 suite(monitoring.python_sentry SECONDS 100 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS env MONITORING=sentry tests/conformance/apps/run.sh django,flask,fastapi)
+  RUNS env MONITORING=sentry ${rules} django,flask,fastapi)
 suite(monitoring.python_opentelemetry SECONDS 100 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS env MONITORING=opentelemetry tests/conformance/apps/run.sh django,flask,fastapi)
+  RUNS env MONITORING=opentelemetry ${rules} django,flask,fastapi)
 suite(monitoring.python_comments SECONDS 100 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS env MONITORING=opentelemetry SQL_COMMENTS=1 tests/conformance/apps/run.sh django,flask,fastapi)
+  RUNS env MONITORING=opentelemetry SQL_COMMENTS=1 ${rules} django,flask,fastapi)
 suite(pooler.node SECONDS 100 BUILDS extension INSTALLS @protocol @node
-  RUNS env POOLER=pgbouncer tests/conformance/apps/run.sh express,express_4)
+  RUNS env POOLER=pgbouncer ${rules} express,express_4)
 suite(pooler.python SECONDS 100 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS env POOLER=pgbouncer tests/conformance/apps/run.sh django,flask,fastapi)
-suite(pooler.rails SECONDS 100 BUILDS extension INSTALLS @protocol @rails
-  RUNS env POOLER=pgbouncer tests/conformance/apps/run.sh rails)
+  RUNS env POOLER=pgbouncer ${rules} django,flask,fastapi)
+suite(pooler.rails SECONDS 100 BUILDS extension INSTALLS @protocol @rails RUNS env POOLER=pgbouncer ${rules} rails)
 suite(pooler.stage SECONDS 100 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS env POOLER=pgbouncer tests/conformance/stage/run.sh protocol)
 suite(pooler.at_most_once SECONDS 100 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS env POOLER=pgbouncer tests/conformance/stage/run.sh once)
 suite(pooler.middleware SECONDS 100 BUILDS extension INSTALLS @protocol
-  RUNS env POOLER=pgbouncer tests/conformance/apps/run.sh go,go_atomic,java,spring_atomic)
+  RUNS env POOLER=pgbouncer ${rules} go,go_atomic,java,spring_atomic)
 
 # 5,000 unknown outcomes are settled by the guide. A thousand payments charge each card once, and hold no connection.
 suite(incident SECONDS 360 BUILDS extension INSTALLS @pytest @frameworks
