@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The extension, the client library, the tools and the orders server under the address and undefined behaviour sanitizers, with leaks;
 # then pool and stage under the thread sanitizer. Prints a line per suite.
-# Called by tests/run.sh: tests/faults/sanitize.sh [server|client|threads ...]
+# Usage: tests/faults/sanitize.sh [server|client|threads ...]
 . "$(dirname "$0")/../support/lib.sh"
 
 parts=${*:-server client threads}

@@ -1,5 +1,4 @@
 // The scanners for transaction control, against tests/vectors/sql_text.json.
-// Run by tests/run.sh.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 

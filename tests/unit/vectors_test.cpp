@@ -1,6 +1,5 @@
 // The rules that every library has a copy of, against keys.json, local_state.json, responses.json and
 // log_text.json in tests/vectors.
-// Run by tests/run.sh.
 #include <fstream>
 #include <map>
 #include <regex>

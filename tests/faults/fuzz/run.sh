@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the fuzz targets with the address and undefined behaviour sanitizers and runs each for some seconds.
-# Called by tests/run.sh: tests/faults/fuzz/run.sh [SECONDS_EACH, default 60].
+# Usage: tests/faults/fuzz/run.sh [SECONDS_EACH, default 60].
 . "$(dirname "$0")/../../support/lib.sh"
 
 tests/support/packages.sh clang libclang-rt-dev

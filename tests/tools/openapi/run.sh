@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # idempotency-openapi on descriptions of every kind: what it prints and how it ends, against the files beside them. Prints a line per test.
-# Called by tests/run.sh; with --accept it writes the expected files.
+# With --accept it writes the expected files.
 . "$(dirname "$0")/../../support/lib.sh"
 
 tool=$build/idempotency-openapi

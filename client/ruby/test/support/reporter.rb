@@ -1,7 +1,7 @@
-# Prints "ok" or "not ok" for each test, which tests/run.sh counts.
+# Prints "ok" or "not ok" for each test, as tests/suites/supervise.sh expects.
 $stdout.sync = true
 
-# tests/run.sh sends this at the time limit. Rails would rescue the usual exception, and go on.
+# A suite gets this at its time limit. Rails would rescue the usual exception, and go on.
 Signal.trap('TERM') do
   Thread.list.map(&:backtrace).uniq.each { |lines| puts 'A thread was here:', lines }
   exit!(false)
