@@ -5,7 +5,7 @@
 #   inside.sh service|service_address|service_thread ARGUMENT...   a target of CMakeLists.txt, and the arguments of suite.py
 #   inside.sh service slow                                         the rules about a slow server
 . "$(dirname "$0")/../support/lib.sh"
-. tests/conformance/slow_server.sh
+. tests/conformance/side_by_side.sh
 [ $# -ge 2 ] || { sed -n '5,6s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2; }
 program=$1 folder=$build/drogon
 export PYTHONPATH=tests/conformance/protocol:tests/support PYTHONDONTWRITEBYTECODE=1
@@ -19,7 +19,7 @@ targets=("$program")
 
 if [ "$2" = slow ]; then
   start_slow_rules drogon "${@:3}" -- "$folder/$program" dbname=test 4 30000 # the pool's size, and the default deadline
-  finish_slow_rules
+  finish_started_rules
   exit
 fi
 

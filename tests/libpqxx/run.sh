@@ -9,7 +9,7 @@
 #   run.sh failover [RULE...] only the rules about failovers
 #   run.sh slow [RULE...]     only the rules about a slow server
 . "$(dirname "$0")/../support/lib.sh"
-. tests/conformance/slow_server.sh
+. tests/conformance/side_by_side.sh
 . tests/libpqxx/compile.sh
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
@@ -38,9 +38,9 @@ echo '{ global: write_with_*; local: *; };' >"$work/exports"
 g++ "${flags[@]}" -shared "$work/data_layer.o" -o "$work/plugin.so" -Wl,--version-script="$work/exports" -L"$build" -lidempotency_protocol
 compile_with_libpqxx "$here/service.cpp" "$work/service" "${flags[@]}" -Wl,--no-as-needed,"$work/linked.so"
 
-if [ "$mode" = slow ]; then
-  start_slow_rules libpqxx "${@:2}" -- "$work/service" ''
-  finish_slow_rules
+if [[ $mode == failover || $mode == slow ]]; then
+  "start_${mode}_rules" libpqxx "${@:2}" -- "$work/service" ''
+  finish_started_rules
   exit 0
 fi
 
@@ -55,10 +55,6 @@ hand_over_to_pytest SERVICE="$work/service" PROGRAMS="$programs"
 
 start_protocol_proxy
 proxied="host=127.0.0.1 port=$port user=service dbname=test"
-if [ "$mode" = failover ]; then
-  check_failovers test libpqxx "${@:2}" -- env PGPASSFILE="$work/passwords" "$work/service" "$proxied"
-  exit 0
-fi
 start_http_server "$work/service" "$proxied"
 tests/conformance/protocol/check.py "$url" dbname=test --service libpqxx --log "$work/server" || { failed=1 && tail -n 40 "$work/server"; }
 test_that 'the service has survived' kill "$server"

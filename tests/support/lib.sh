@@ -173,23 +173,6 @@ new_protocol_database() { # DATABASE extension|portable
     'CREATE ROLE conformance_visitor ROLE service'
   psql --no-psqlrc --quiet --dbname "$1" --file tests/conformance/protocol/setup.sql
 }
-# Starts a service with short timeouts behind that proxy, and runs the rules about failovers. With FAILOVERS=defaults, only the
-# application's own timeouts are short, and the rules that measure the recovery from each kind of fault run.
-check_failovers() { # DATABASE SERVICE [ARGUMENT-OF-CHECK...] -- COMMAND...
-  local database=$1 name=$2 arguments=() timeouts=(APPLICATION_TIMEOUT=1 LIBRARY_TIMEOUT=1)
-  shift 2
-  while [ "$1" != -- ]; do arguments+=("$1") && shift; done
-  if [ "${FAILOVERS:-}" = defaults ]; then
-    timeouts=(APPLICATION_TIMEOUT=2)
-    arguments+=(--timeout 120 {,own_}{silence_before_the_claim,silence_at_the_commit,read_only_sessions_are_replaced,new_password_reaches_all_connections})
-    sql "$database" "SELECT FROM idempotency_configure('wait_timeout', NULL)"
-  fi
-  start_http_server env "${timeouts[@]}" "${@:2}"
-  tests/conformance/protocol/check.py "$url" "dbname=$database" --service "$name" --log "$work/server" --failover "$port" "${arguments[@]}" |
-    sed -E "s/^(not )?ok /&$name: /" || { failed=1 && tail -n 40 "$work/server"; }
-  kill -KILL -- "-$server"
-  wait "$server" 2>/dev/null || true
-}
 # The C++ library as users have it, but under its own prefix, which pkg-config then names.
 install_library() {
   DESTDIR=$work/root cmake --install "$build" >/dev/null

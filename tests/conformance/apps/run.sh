@@ -11,7 +11,7 @@
 # statement, use MONITORING=sqlcommenter in Node, and opentelemetry with SQL_COMMENTS=1 in Python.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/conformance/apps/services.sh
-. tests/conformance/slow_server.sh
+. tests/conformance/side_by_side.sh
 export PYTHONDONTWRITEBYTECODE=1
 rules=usual
 case ${1:-} in --failover | --slow-server) rules=${1#--} && shift ;; esac
@@ -109,27 +109,33 @@ if [ "${#packages[@]}" != 0 ]; then
     --prefix "$work/apps" "${packages[@]}" "$work"/pg-idempotency-*.tgz
 fi
 
+# The section of not_offered.ini, which is the same for other drivers and containers.
+library_of() { sed -E 's/^go_pq$/go/; s/_(pgxpool|jetty)$//' <<<"$1"; } # SERVICE
+
+if [ "$rules" != usual ]; then
+  for name in ${1//,/ }; do
+    choose_service "$name"
+    if [ "$rules" = failover ]; then
+      SERVICE=$name start_failover_rules "$(library_of "$name")" "${@:2}" -- "${service[@]}"
+    else
+      if [[ $name == django* ]]; then export WITHOUT_POOL=1; else unset WITHOUT_POOL; fi
+      SERVICE=$name start_slow_rules "$(library_of "$name")" "${@:2}" -- "${service[@]}"
+    fi
+  done
+  finish_started_rules
+  exit 0
+fi
+
 start_protocol_server test "${INSTALLATION:-extension}"
 behind_proxy=(env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=test)
 for name in ${1//,/ }; do
   choose_service "$name"
-  library=${name/#go_pq/go}
-  library=${library%_pgxpool}
-  if [ "$rules" = failover ]; then
-    check_failovers test "${library%_jetty}" "${@:2}" -- "${behind_proxy[@]}" "${service[@]}"
-    continue
-  elif [ "$rules" = slow-server ]; then
-    if [[ $name == django* ]]; then export WITHOUT_POOL=1; else unset WITHOUT_POOL; fi
-    SERVICE=$name start_slow_rules "${library%_jetty}" "${@:2}" -- "${service[@]}"
-    continue
-  fi
   start_service
   hand_over_to_pytest SERVICE_URL="$url" SERVICE_LOG="$work/server" PYTHONPATH="$PWD/$apps"
   selection=("${@:2}")
   if [ $# = 1 ] && is_sibling "$name" && ! all_combinations; then selection=(--only-framework); fi
-  tests/conformance/protocol/check.py "$url" dbname=test --service "${library%_jetty}" --log "$work/server" "${selection[@]}" |
+  tests/conformance/protocol/check.py "$url" dbname=test --service "$(library_of "$name")" --log "$work/server" "${selection[@]}" |
     sed -E "s/^(not )?ok /&$name: /" || { failed=1 && tail -n 40 "$work/server"; }
   [ $# != 1 ] || test_what_no_client_sees "$name"
   stop_service "$server" 2>/dev/null
 done
-finish_slow_rules

@@ -222,8 +222,6 @@ def main() -> int:
         reasons = not_offered_by(arguments)
     except ValueError as error:
         parser.error(str(error))
-    if arguments.failover and arguments.log is None:
-        parser.error("--failover needs --log")
     if arguments.log is None:
         reasons |= {name: "needs --log" for name, rule in RULES.items() if "log" in rule.needs}
     names = arguments.tests or sorted(RULES, key=lambda name: "log" not in RULES[name].needs)
@@ -233,6 +231,8 @@ def main() -> int:
     if arguments.list:
         print(*(name for name in names if name not in reasons), sep="\n")
         return 0
+    if arguments.failover and arguments.log is None:
+        parser.error("--failover needs --log")
     urls, conninfo = [arguments.url, *arguments.also], arguments.conninfo
     if len({url.path.rstrip("/") for url in urls}) > 1:
         parser.error("all URLs need the same path, because it is part of the fingerprint")

@@ -11,7 +11,7 @@
 #
 # With INSTALLATION=portable, the database has the SQL-only installation.
 . "$(dirname "$0")/../../support/lib.sh"
-. tests/conformance/slow_server.sh
+. tests/conformance/side_by_side.sh
 here=tests/conformance/stage
 protocol=tests/conformance/protocol
 export PYTHONPATH=$protocol PYTHONDONTWRITEBYTECODE=1
@@ -20,6 +20,13 @@ case ${1:-both} in
   both | protocol | once | failover | slow | random | sanitizers) ;;
   *) sed -n '4,10s/^#   /usage: /p' "$0" >&2 && trap - EXIT && rmdir "$work" && exit 2 ;;
 esac
+
+service=$build/tests/stage_service
+if [[ ${1:-} == failover || ${1:-} == slow ]]; then
+  for name in stage at_most_once; do "start_$1_rules" "$name" "${@:2}" -- "$service" ''; done
+  finish_started_rules
+  exit 0
+fi
 
 start_protocol_server stage "${INSTALLATION:-extension}"
 psql --no-psqlrc --quiet --dbname stage --file "$here/random_handlers.sql"
@@ -39,20 +46,10 @@ both_ways_of_at_most_once() { # PROGRAM [TEST...]
   with_service "$1" "$proxied" at_most_once "${@:2}"
   RUN_STATEMENT=1 with_service "$1" "$proxied" at_most_once --service run_statement "${@:2}"
 }
-service=$build/tests/stage_service
 
 case ${1:-both} in
   protocol) with_service "$service" "$proxied" conformance "${@:2}" ;;
   once) both_ways_of_at_most_once "$service" "${@:2}" ;;
-  failover)
-    for name in stage at_most_once; do
-      check_failovers stage "$name" "${@:2}" -- env PGPASSFILE="$work/passwords" "$service" "$proxied user=service dbname=stage"
-    done
-    ;;
-  slow)
-    for name in stage at_most_once; do start_slow_rules "$name" "${@:2}" -- "$service" ''; done
-    finish_slow_rules
-    ;;
   random) with_service "$service" '' random_handlers "${@:2}" ;;
   both)
     with_service "$service" "$proxied" conformance
