@@ -1,6 +1,8 @@
 // Programs that mix operations with routes and limits of their own on cpp-httplib.
 // Run by tests/integration/run.sh.
+#include <array>
 #include <csignal>
+#include <future>
 #include <thread>
 
 #include "idempotency/adapters/httplib.hpp"
@@ -220,4 +222,27 @@ TEST_F(HttplibProgram, HasTheLimitOfConfigureUnlessAnOperationTakesMore) {
     EXPECT_EQ(post("/orders", std::string(2 * mebibyte, 'x')), "201 " + std::to_string(2 * mebibyte));
     EXPECT_THAT(post("/orders", std::string(2 * mebibyte + 1, 'x')), ::testing::HasSubstr("content_too_large"));
     EXPECT_THAT(post("/own", std::string(2 * mebibyte + 1, 'x')), ::testing::StartsWith("413"));
+}
+
+TEST_F(HttplibProgram, ServesAsManyRequestsAtOnceAsItWasGivenThreads) {
+    std::array<std::promise<void>, 3> entered;
+    std::promise<void> may_leave;
+    const std::shared_future<void> leave = may_leave.get_future();
+    HttplibAdapter::configure(server, 2);
+    server.Post("/own", [&](const httplib::Request& made, httplib::Response& response) {
+        entered.at(runs++).set_value();
+        leave.wait();
+        own(made, response);
+    });
+    EXPECT_THAT(post("/none", "x"), ::testing::StartsWith("404"));  // starts the server
+    std::array<std::future<std::string>, 3> responses;
+    for (std::future<std::string>& response : responses) {
+        response = std::async(std::launch::async, [this] { return post("/own", "x"); });
+    }
+    EXPECT_EQ(entered[1].get_future().wait_for(std::chrono::seconds(30)), std::future_status::ready);
+    EXPECT_EQ(entered[2].get_future().wait_for(std::chrono::milliseconds(500)), std::future_status::timeout);
+    may_leave.set_value();
+    for (std::future<std::string>& response : responses) {
+        EXPECT_EQ(response.get(), "200 1");
+    }
 }
