@@ -5,6 +5,7 @@
 
 #include <chrono>
 
+#include "ends_before.hpp"
 #include "idempotency/pool.hpp"
 #include "test_database.hpp"
 
@@ -133,8 +134,9 @@ TEST_F(Deadline, ThatIsKeptChangesNothing) {
 }
 
 TEST_F(Deadline, HoldsForAFreeConnection) {
-    idempotency::Pool single(database.conninfo(), 1, {.acquire_timeout = std::chrono::hours(1)});
+    idempotency::Pool single(database.conninfo(), 1, {.acquire_timeout = std::chrono::seconds(30)});
     const Loan lent(single);
+    const EndsBefore acquire_timeout(std::chrono::seconds(30));
     EXPECT_EQ(error_of([&] { const Loan another(single, Clock::now() + std::chrono::milliseconds(10)); }), "08001");
 }
 

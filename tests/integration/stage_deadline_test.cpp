@@ -1,9 +1,10 @@
-// StageOptions::deadline: without it, each of these requests would wait for ever.
+// StageOptions::deadline: without it, each of these requests would wait much longer, or for ever.
 // Run by tests/integration/run.sh.
 #include <signal.h>
 
 #include <thread>
 
+#include "ends_before.hpp"
 #include "stage_fixture.hpp"
 
 namespace {
@@ -31,7 +32,10 @@ protected:
 }  // namespace
 
 TEST_F(StageDeadline, EndsTheWaitForAConnection) {
-    const idempotency::Loan only_one(patient);
+    idempotency::Pool single(database.conninfo(), 1, {.acquire_timeout = std::chrono::seconds(30)});
+    use(single);
+    const idempotency::Loan only_one(single);
+    const EndsBefore acquire_timeout(std::chrono::seconds(30));
     expect_nothing_changed(send(request(new_key()), creating()));
     EXPECT_EQ(runs, 0);
 }

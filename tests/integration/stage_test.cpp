@@ -3,7 +3,9 @@
 #include <libpq-fe.h>
 
 #include <future>
+#include <utility>
 
+#include "ends_before.hpp"
 #include "stage_fixture.hpp"
 
 using Events = StageTest;
@@ -99,11 +101,18 @@ TEST_F(InProgress, 409AfterLockTimeout) {
         });
     });
     begun.get_future().wait();
-    const Response second = send(request(key), creating());
-    EXPECT_EQ(second.status, 409);
-    EXPECT_EQ(code(second), "request_in_progress");
-    EXPECT_NE(header(second, "Retry-After"), "");
-    EXPECT_GE(observer.last_claim.load(), std::chrono::milliseconds(100));
+    // A retry waits in the process if it reaches the stage of the first request, and otherwise in PostgreSQL.
+    const idempotency::Stage other_process(pool, options);
+    const auto authenticate = [this](const Request&) { return actor; };
+    for (const idempotency::Stage* const receiver : {&std::as_const(*stage), &other_process}) {
+        const EndsBefore default_of_pool(std::chrono::seconds(5));  // that of idempotency.wait_timeout is longer still
+        observer.last_claim = std::chrono::nanoseconds(0);
+        const Response second = receiver->handle(operation, authenticate, request(key), creating());
+        EXPECT_EQ(second.status, 409);
+        EXPECT_EQ(code(second), "request_in_progress");
+        EXPECT_NE(header(second, "Retry-After"), "");
+        EXPECT_GE(observer.last_claim.load(), std::chrono::milliseconds(100));
+    }
     EXPECT_EQ(keys(), 0);
     go_on.set_value();
     const Response stored = first.get();
@@ -112,19 +121,18 @@ TEST_F(InProgress, 409AfterLockTimeout) {
 }
 
 TEST_F(InProgress, HasTheSameLimitAndTypeInTheProcessAsInTheServer) {
-    database.value("SELECT idempotency_configure('wait_timeout', '10 minutes')");
+    database.value("SELECT idempotency_configure('wait_timeout', '30 seconds')");
     database.value("SELECT idempotency_configure('error_url', 'https://example.com/errors#{code}')");
     const idempotency::Stage other_process(pool);
     const auto authenticate = [this](const Request&) { return actor; };
     const Request made = request(new_key());
     const Response first = send(made, [&](const Request&, Context& context) {
-        const auto begin = std::chrono::steady_clock::now();
+        const EndsBefore wait_timeout(std::chrono::seconds(30));
         for (const Response& retry :
              {send(made, creating()), other_process.handle(operation, authenticate, made, creating())}) {
             EXPECT_EQ(retry.status, 409);
             EXPECT_EQ(json::parse(retry.body)["type"], "https://example.com/errors#request_in_progress");
         }
-        EXPECT_LT(std::chrono::steady_clock::now() - begin, std::chrono::minutes(5));
         return creating()(made, context);
     });
     EXPECT_EQ(first.status, 201);

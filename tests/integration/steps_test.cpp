@@ -5,6 +5,7 @@
 #include <map>
 #include <thread>
 
+#include "ends_before.hpp"
 #include "proxy.hpp"
 #include "stage_fixture.hpp"
 
@@ -252,6 +253,7 @@ TEST_F(Steps, ThatAreRunningElsewhereAre409) {
             "SELECT idempotency_save_final($1::text::uuid, idempotency_key($1::text, $2, 'step reserve'), 'x', "
             "sha256(''), 404)",
             {principal, key});
+        const EndsBefore wait_timeout(std::chrono::seconds(10));
         const Response response = send(request(key), paying());
         EXPECT_EQ(response.status, 409);
         EXPECT_EQ(code(response), "request_in_progress");
