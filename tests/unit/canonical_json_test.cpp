@@ -80,6 +80,13 @@ TEST(CanonicalJson, WritesEveryControlCharacterWithItsShortestEscape) {
     }
 }
 
+TEST(CanonicalJson, WritesTheFirstAndLastCharacterOfEachUtf8Length) {
+    EXPECT_EQ(canonical(R"("\u007f\u0080")"), "\"\x7F\xC2\x80\"");
+    EXPECT_EQ(canonical(R"("\u07ff\u0800")"), "\"\xDF\xBF\xE0\xA0\x80\"");
+    EXPECT_EQ(canonical(R"("\uffff\ud800\udc00")"), "\"\xEF\xBF\xBF\xF0\x90\x80\x80\"");
+    EXPECT_EQ(canonical(R"("\udbff\udfff")"), "\"\xF4\x8F\xBF\xBF\"");
+}
+
 /// Blocks of sixteen bytes are read at once: special characters at every position, and documents that end at every position.
 TEST(CanonicalJson, SpecialCharactersMayStandAnywhere) {
     for (std::size_t before = 0; before < 40; ++before) {

@@ -117,6 +117,14 @@ TEST_F(Opening, ADatabaseWithoutTheFunctionsSaysWhatToType) {
     EXPECT_THAT(log.details, HasSubstr("migrate up"));
 }
 
+TEST_F(Opening, ADatabaseTooOldToTellItsVersionIsRefusedBeforeItsSettingsAreRead) {
+    Driven& one = started();
+    one.done();
+    EXPECT_EQ(one.done({"public", std::nullopt, "shop", "1.0"}), "respond 500");
+    EXPECT_THAT(log.details, HasSubstr("the database has pg_idempotency 1.0"));
+    EXPECT_THAT(log.details, HasSubstr("pg_idempotency setup"));
+}
+
 TEST_F(Opening, AVersionIsComparedAsNumbers) {
     Driven& one = started();
     one.done();

@@ -78,6 +78,11 @@ TEST(HttpFingerprint, ParsedPartsGiveTheSameAsTheBytes) {
               cover_body("multipart/form-data; boundary=B", upload).text);
 }
 
+TEST(HttpFingerprint, PassesOverHeaderParametersWithoutAValue) {
+    const std::string upload = "--B\r\nContent-Disposition: form-data; flag; name=\"sku\"\r\n\r\nA\r\n--B--\r\n";
+    EXPECT_EQ(cover_body("multipart/form-data;; boundary=B", upload).text, "field 6:sku[0] 1:A\n");
+}
+
 TEST(HttpFingerprint, IgnoresAMemberAtTheGreatestDepth) {
     const std::size_t arrays = idempotency::canonical_json_max_depth - 1;
     const auto nested = [](const char* text) { return std::string(arrays, '[') + text + std::string(arrays, ']'); };

@@ -3,6 +3,11 @@
 
 #include <gtest/gtest.h>
 
+#include <nlohmann/json.hpp>
+#include <set>
+#include <string>
+#include <utility>
+
 using idempotency::Problem;
 
 TEST(Problem, HasItsMembersInOrder) {
@@ -43,4 +48,20 @@ TEST(Problem, HasHeadersAndThePhraseOfItsStatus) {
     const idempotency::http::Response response = problem.to_response("c");
     EXPECT_EQ(response.headers.get("Link"), "<https://example.com>; rel=\"blocked-by\"");
     EXPECT_NE(response.body.find("Unavailable For Legal Reasons"), std::string::npos);
+}
+
+TEST(Problem, HasATitleOfItsOwnForEachRegisteredErrorStatus) {
+    const auto title_of = [](int status) {
+        return nlohmann::json::parse(Problem{status, "a", "b"}.to_response("c").body).value("title", "");
+    };
+    const std::pair<int, int> registered[] = {{400, 417}, {421, 426}, {428, 429}, {431, 431},
+                                              {451, 451}, {500, 508}, {511, 511}};
+    std::set<std::string> titles{"", title_of(499)};
+    for (const auto& [first, last] : registered) {
+        for (int status = first; status <= last; ++status) {
+            EXPECT_TRUE(titles.insert(title_of(status)).second) << status;
+        }
+    }
+    EXPECT_EQ(title_of(421), "Misdirected Request");
+    EXPECT_EQ(title_of(499), "Error");
 }
