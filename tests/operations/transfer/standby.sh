@@ -12,7 +12,7 @@ open_session() { # NAME CONNINFO: sets $session, the descriptor
 transaction_of() { # NUMBER NAME: begin and effect
   printf '%s;\n' BEGIN "$(begin "$1")" "$(effect "$1")" >&"$session"
   echo "\\echo begun" >&"$session"
-  await_text begun "$work/$2.out" >/dev/null
+  await_text begun "$work/$2.out" && grep '^started' "$work/$2.out" && ! grep ERROR "$work/$2.out"
 }
 in_progress() { # CONNINFO NUMBER
   refuses 'ERROR:  IK001' "$1" "SET lock_timeout = '10ms'" "$(begin "$2")"

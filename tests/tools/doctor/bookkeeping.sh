@@ -42,7 +42,8 @@ done
 sql "$database" "UPDATE idempotency_settings SET value = 'audit log'"
 test_that a_list_that_cannot_be_read_is_told ends_with 2 'critical settings .*invalid value .*bookkeeping_tables' diagnose_only settings
 sql "$database" 'DROP FUNCTION idempotency_wrote_only'
-test_nothing an_older_database_has_no_list "$(diagnose | grep bookkeeping)"
+is_silent_about_lists() { ends_with 1 '^ok  *settings ' diagnose && ! grep -E '^[a-z]+ +bookkeeping ' "$work/said"; }
+test_that an_older_database_has_no_list is_silent_about_lists
 
 database=postgres
 sql postgres 'DROP DATABASE books_up' 'DROP DATABASE books_portable' 'DROP ROLE keeper'

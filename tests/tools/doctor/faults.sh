@@ -43,9 +43,9 @@ types() { # CHECK OPTION...
 is_ok() { # CHECK OPTION...
   diagnose_only "$@" >"$work/said" || true
   cat "$work/said"
-  grep -q "^ok  *$1 " "$work/said"
+  grep -q "^ok  *$1 " "$work/said" && ! grep -qE "^(warning|critical) +$1 " "$work/said"
 }
-# What pg_cron records of a run. tests/docs/cron_test.py waits for real ones.
+# What pg_cron records of a run. tests/operations/setup/pg_cron_test.py waits for real ones.
 jobs_have_run() { # STATUS MESSAGE
   sql postgres "INSERT INTO cron.job_run_details (runid, jobid, database, username, command, status, return_message, start_time)
     SELECT nextval('cron.runid_seq'), jobid, database, username, command, '$1', '$2', now() FROM cron.job"
@@ -70,7 +70,7 @@ finding() { # NAME STATUS CHECK TEXT STATEMENT [OPTION...]
   sql "$database" "$5"
   test_that "$name" ends_with "$code" "^$status  *$check .*$text" diagnose_only "$check" "${@:6}"
 }
-# Also types what it says. tests/docs/remedies_test.py shows that each remedy harms nobody.
+# Also types what it says. tests/operations/setup/remedies_test.py shows that each remedy harms nobody.
 fault() { # the arguments of finding
   finding "$@"
   test_that "$1:_what_it_says_to_type_mends_it" mends "$3" "${@:6}"
@@ -78,10 +78,11 @@ fault() { # the arguments of finding
 
 # JSON and text are of the same findings.
 json_agrees() {
-  diff <(diagnose | sed -n '2,$s/^\(ok\|unknown\|warning\|critical\)  *\([a-z_]*\)  *\(.*\)$/\1 \2 \3/p') <(diagnose --json | python3 -c '
+  diagnose | sed -n '2,$s/^\(ok\|unknown\|warning\|critical\)  *\([a-z_]*\)  *\(.*\)$/\1 \2 \3/p' >"$work/text" || return 1
+  diagnose --json | python3 -c '
 import json, sys
 report = json.load(sys.stdin)
 assert report["status"] == "ok"
 for f in report["findings"]:
-    print(f["status"], f["check"], f["found"])')
+    print(f["status"], f["check"], f["found"])' | diff "$work/text" -
 }

@@ -95,7 +95,8 @@ sql postgres 'CREATE ROLE cleaner LOGIN' "UPDATE cron.job SET username = 'cleane
 test_that a_job_that_has_not_run_as_its_role_is_unknown ends_with 3 'unknown  cleanup_job .*no run yet' diagnose
 jobs_have_run failed 'ERROR:  permission denied for procedure idempotency_cleanup'
 test_that a_failed_run_is_told ends_with 1 'the last run of the job idempotency_cleanup postgres failed: ERROR:  permission denied' diagnose
-test_that the_job_works_with_what_it_says_to_type types cleanup_job
+cures_the_job() { types cleanup_job && sql 'dbname=postgres user=cleaner' 'CALL idempotency_cleanup()'; }
+test_that the_job_works_with_what_it_says_to_type cures_the_job
 test_that then_it_is_run_by_hand_as_that_role ends_with 1 'log in to postgres as cleaner' diagnose_only cleanup_job
 jobs_have_run succeeded CALL
 test_that the_next_run_counts is_ok cleanup_job
@@ -126,7 +127,8 @@ rows_read() { # by the sessions that have ended
     FROM pg_stat_user_tables AS t WHERE relname = 'idempotency_keys_old'"
 }
 before=$(rows_read)
-diagnose --skip open_cases --skip secrets >/dev/null || true # those two are about the rows themselves
+# The checks open_cases and secrets are about the rows themselves.
+test_that it_examines_a_large_partition ends_with 0 '^ok  *expired ' diagnose --skip open_cases --skip secrets --skip cleanup_job
 test_that it_reads_few_rows_of_a_large_partition [ $(($(rows_read) - before)) -lt 1000 ]
 fault a_live_key_keeps_expired_ones warning expired 'the cleanup does not keep up; expired keys: 1, the oldest 1 day 12:00' \
   "UPDATE idempotency_keys SET expires_at = now() - interval '36 hours' WHERE expires_at < now()"
