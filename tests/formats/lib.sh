@@ -21,8 +21,12 @@ format_1_replays() { # DATABASE
 
 # The other formats come from services in Node, Python and Rails.
 use_packages() { # FOLDER: has the folders node, python and ruby
-  rm -rf "$work/node" && mkdir "$work/node"
-  npm install --silent --no-audit --no-fund --install-links --prefix "$work/node" @hono/node-server@1 express@5 hono@4 koa@3 multer@2 pg "$1/node"
+  local modules archive package=$work/node/node_modules/pg-idempotency
+  modules=$(tests/support/node_modules.sh "$build")
+  archive=$(npm pack --silent --pack-destination "$work" "$1/node")
+  ln -sfn "$modules" "$work/node_modules"
+  rm -rf "$package" && mkdir -p "$package"
+  tar -xf "$work/$archive" -C "$package" --strip-components=1
   export PYTHONPATH=$1/python RUBYLIB=$1/ruby/lib PYTHONDONTWRITEBYTECODE=1
 }
 use_services() { # FORMAT

@@ -68,7 +68,9 @@ for database in extension portable partitioned; do
 
   test_that "$database: 64 guests write no member" guests_write 0 "$database" after
   test_that "$database: a guest from before replays" is 'send|204' "$database" "$(replay 'before 1' '{"guest": true}')"
-  PGUSER=service test_that "$database: the guests of format 3 replay, and steps go on" services_replay "$database" "$stored/responses"
+  if [ "$database" = partitioned ]; then # run.sh starts these services for the other two
+    PGUSER=service test_that "$database: the guests of format 3 replay, and steps go on" services_replay "$database" "$stored/responses"
+  fi
   test_that "$database: a new user runs at once, and replays" is $'commit\nsend|204' "$database" 'SET ROLE service' "$(request new)" "$(replay new)"
   test_that "$database: and gets no row" is 0 "$database" "SELECT count(*) FROM principals WHERE id = idempotency_key('user', 'new')"
   test_that "$database: an unknown principal gets no 401" is commit "$database" "$(request unknown '{"create_principal": false}')"

@@ -46,14 +46,14 @@ answers=$'replay|201\ncommit\ncommit_and_again'
 start_old_server
 use_packages "$old/client"
 use_services "$(format_of "$last")"
-for database in plain partitioned portable; do
+for database in plain portable; do
   new_database "$database"
   "$old/migrations/migrate" "$([ "$database" = portable ] && echo portable || echo up)" "dbname=$database" >/dev/null
   load_rows "$database" tests/formats/1/rows.sql
-  [ "$database" != partitioned ] || "$old/migrations/migrate" up "dbname=$database" "$old/migrations/partitioned" >/dev/null
   with_each_service "$database" requests down >"$work/first-$database"
 done
-sql postgres 'CREATE DATABASE not_updated TEMPLATE plain'
+sql postgres 'CREATE DATABASE not_updated TEMPLATE plain' 'CREATE DATABASE partitioned TEMPLATE plain'
+"$old/migrations/migrate" up dbname=partitioned "$old/migrations/partitioned" >/dev/null
 for database in plain portable; do
   open_pooled_session "$database"
   test_that "$database: a pooled session works" pooled_session_says "$answers" "$database" "$calls"
@@ -70,7 +70,7 @@ for database in plain partitioned portable; do
   test_that "$database: the cleanup works" sql "$database" 'CALL idempotency_cleanup()'
   [ "$database" = portable ] || test_that "$database: the functions are those of a new database" is_like fresh "$database"
 done
-test_that 'the old packages work with the new extension' services_replay partitioned "$work/first-partitioned"
+test_that 'the old packages work with the new extension' services_replay partitioned "$work/first-plain"
 test_that 'the old packages work with the new SQL-only installation' services_replay portable "$work/first-portable"
 use_packages "$PWD/client"
 test_that 'the new packages replay the keys of the old ones' services_replay plain "$work/first-plain"
@@ -82,3 +82,11 @@ done
 migrations/migrate portable dbname=plain >/dev/null
 test_that 'it goes on after a switch to the SQL-only installation' pooled_session_says "$answers" plain "$calls"
 for database in plain portable; do echo '\quit' >&"${pooled[$database]}"; done
+
+# A release that has a new format records it with this script.
+recorded_keys_replay() {
+  mkdir "$work/recorded" && tests/formats/record.sh 4_text_keys "$work/recorded" &&
+    new_database recorded migrations && load_rows recorded "$work/recorded/rows.sql" &&
+    use_services 4_text_keys && services_replay recorded "$work/recorded/responses"
+}
+test_that 'record.sh: the keys that it has recorded replay' recorded_keys_replay

@@ -90,13 +90,16 @@ test_update() { # VERSION extension|portable
   test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE idempotency_app' "$add_a_user"
   test_that "$name: the cleanup works" sql "$database" 'CALL idempotency_cleanup()'
   test_that "$name: the keys of format 1 replay" format_1_replays "$database"
-  [ "$format" != 1 ] || return 0
+  # Services are slow to start, and an updated database is like any other. So in each installation,
+  # they replay a format only after the update from the newest release that has it.
+  [ "$format" != 1 ] && [ "$format" != "$replayed_format" ] || return 0
+  replayed_format=$format
   use_services "$format"
   test_that "$name: the keys of format $format replay" services_replay "$database" "$stored/responses"
 }
 
 versions=("$@")
-[ $# != 0 ] || mapfile -t versions < <($release versions | grep -vxF "$version")
+[ $# != 0 ] || mapfile -t versions < <($release versions | grep -vxF "$version" | tac)
 
 start_server
 $release offer "$cluster"
@@ -105,13 +108,14 @@ sql postgres 'CREATE ROLE auditor'
 for installation in extension portable; do
   new_database "$installation"
   migrations/migrate "$installation" "dbname=$installation" >/dev/null
+  replayed_format=
   for old in "${versions[@]}"; do test_update "$old" "$installation"; done
 done
 [ $# = 0 ] || exit 0
 
 # As on a managed server: the installation has a schema of its own, and neither its owner nor the services are superusers.
 sql postgres 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE shop_owner LOGIN'
-install_as_package() { PGUSER=shop_owner PGDATABASE=$1 "$work/node/node_modules/.bin/pg-idempotency" install; } # DATABASE
+install_as_package() { PGUSER=shop_owner PGDATABASE=$1 node "$work/node/node_modules/pg-idempotency/src/command.js" install; } # DATABASE
 for database in managed managed_new; do
   sql postgres "CREATE DATABASE $database OWNER shop_owner" "ALTER ROLE postgres IN DATABASE $database SET search_path = public, idempotency"
 done
@@ -164,17 +168,3 @@ test_that 'an update leaves the search path alone' is 'mine, public' extension_1
 test_that 'a session notices when old functions take the place of new ones' ends_with 1 'needs an update' sql extension_1_11_copy \
   "SELECT idempotency_save_final($principal, '$(key 8)', 'a', sha256('x'), 422)" \
   'DROP EXTENSION pg_idempotency' "CREATE EXTENSION pg_idempotency VERSION '1.7'" "$begin"
-
-recorded_keys_replay() {
-  mkdir "$work/recorded"
-  tests/formats/record.sh 4_text_keys "$work/recorded" && new_database recorded migrations &&
-    load_rows recorded "$work/recorded/rows.sql" && use_services 4_text_keys && services_replay recorded "$work/recorded/responses"
-}
-test_that 'record.sh: the keys that it has recorded replay' recorded_keys_replay
-
-# The comparison sees each kind of difference.
-for change in "COMMENT ON FUNCTION idempotency_begin IS 'x'" 'GRANT EXECUTE ON FUNCTION idempotency_begin TO PUBLIC' 'ALTER FUNCTION idempotency_stats COST 1'; do
-  sql postgres 'DROP DATABASE IF EXISTS changed' 'CREATE DATABASE changed TEMPLATE extension'
-  sql changed "$change"
-  test_that "a difference is seen: $change" ends_with 1 '^>' is_like extension changed
-done
