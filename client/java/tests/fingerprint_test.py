@@ -8,14 +8,14 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from java_services import BUILD, JAVA, ROOT
+from java_services import BUILD, JAVA, JAVAC, ROOT
 
 
 @pytest.fixture(name="checker", scope="module")
 def built_checker(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("checker")
     source = ROOT / "client/java/tests/CheckVectors.java"
-    subprocess.run(["javac", "-d", folder, "-cp", f"{BUILD}/*", source], check=True)
+    subprocess.run([*JAVAC, "-d", folder, "-cp", f"{BUILD}/*", source], check=True)
     command = [*JAVA, "-cp", f"{folder}:{BUILD}/*", "pgidempotency.CheckVectors"]
     program = folder / "check"
     program.write_text(f"#!/bin/sh\nexec {shlex.join(command)}\n")

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from client import Response
-from java_services import BUILD, ROOT, serving
+from java_services import BUILD, JAVAC, ROOT, serving
 from trial import Trial, new_key
 
 SEEDS = range(*map(int, os.environ.get("GENERATED_SEEDS", "0:80").split(":")))
@@ -84,8 +84,7 @@ def trial(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trial]:
     folder = tmp_path_factory.mktemp("generated")
     classes = f"{folder}:{BUILD}/boot:{BUILD}/boot/*"
     source = ROOT / "client/java/tests/GeneratedService.java"
-    javac = ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none"]
-    subprocess.run([*javac, "-d", folder, "-cp", classes, source], check=True)
+    subprocess.run([*JAVAC, "-d", folder, "-cp", classes, source], check=True)
     arguments = "-cp", classes, "generated.GeneratedService", "--spring.profiles.active=jpa"
     with serving(folder, *arguments) as service, service.trial() as t:
         t.execute(TABLES)

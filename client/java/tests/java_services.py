@@ -16,6 +16,7 @@ from trial import Target, Trial
 ROOT = Path(__file__).parents[3]
 BUILD = Path(os.environ["JAVA_BUILD"])
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]  # these start faster
+JAVAC = ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none"]
 LISTENING = r"(?:listening on http://127.0.0.1:|started on port )(\d+)"
 
 

@@ -7,13 +7,14 @@
 . "$(dirname "$0")/../../../tests/support/lib.sh"
 here=client/java/tests
 export JAVA_BUILD=$work/java PYTHONDONTWRITEBYTECODE=1
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" # a short run has no use for the optimizing compiler
 
 run_pytest() { /usr/bin/python3 -m pytest "$@"; }
 
 tests/support/packages.sh python3-pytest
 "$apps/java/build.sh" "$work/java"
 "$apps/java/boot/build.sh" "$work/java"
-javac -proc:none -d "$work/java/boot" -cp "$work/java/boot/*" "$here/WarningMemory.java"
+javac -J-XX:TieredStopAtLevel=1 -proc:none -d "$work/java/boot" -cp "$work/java/boot/*" "$here/WarningMemory.java"
 start_protocol_server test "${INSTALLATION:-extension}"
 hand_over_to_pytest
 test_that 'java: google-java-format' finds_nothing "$here/format.sh"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from client import Response
-from java_services import BUILD, JAVA, ROOT, Service, forget_warnings, serving
+from java_services import BUILD, JAVA, JAVAC, ROOT, Service, forget_warnings, serving
 from proxy import LOSE_REPLY
 from script import KILL_AT_COMMIT, KILL_SESSION, ORDER, Action
 from script import action, at_commit, failure, insert, notice, script, write
@@ -299,7 +299,7 @@ def test_lost_connection_of_tomcats_pool_gets_503(tmp_path: Path) -> None:
 
 def output_of(program: str, folder: Path) -> str:
     source = ROOT / f"client/java/tests/{program}.java"
-    subprocess.run(["javac", "-proc:none", "-d", folder, "-cp", CLASSES, source], check=True)
+    subprocess.run([*JAVAC, "-d", folder, "-cp", CLASSES, source], check=True)
     command = [*JAVA, "-cp", f"{folder}:{CLASSES}", f"pgidempotency.spring.{program}"]
     return subprocess.check_output(command, text=True)
 
