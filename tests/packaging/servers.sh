@@ -45,8 +45,6 @@ case $version in
   16 | 17 | 18)
     source=conda
     command -v micromamba >/dev/null || cannot_run "PostgreSQL $version comes from conda-forge; install micromamba"
-    # On 17 and 18, the suite matrix runs it.
-    [ "$version" != 16 ] || echo '# leaving out the suite random, which needs ICU: conda-forge has built this server without it'
     ;;
   19)
     source=debian

@@ -36,8 +36,8 @@ suite(setup.job SECONDS 120 BUILDS extension idempotency-doctor INSTALLS @pytest
 suite(setup.migrate SECONDS 100 BUILDS extension INSTALLS @pytest @cron RUNS tests/operations/setup/run.sh)
 
 # A database of each release can be updated, and its keys replay.
-suite(upgrade SECONDS 347 BUILDS extension INSTALLS @services RUNS tests/operations/upgrade/run.sh)
-suite(upgrade.guests SECONDS 87 BUILDS extension INSTALLS @services RUNS tests/operations/upgrade/guests.sh)
+suite(upgrade SECONDS 180 BUILDS extension INSTALLS @services RUNS tests/operations/upgrade/run.sh)
+suite(upgrade.guests SECONDS 60 BUILDS extension INSTALLS @services RUNS tests/operations/upgrade/guests.sh)
 
 # The adapters for cpp-httplib and Beast conform and agree, and the two examples for Asio work.
 suite(conformance.adapters SECONDS 12 BUILDS extension orders_server conformance_tests INSTALLS @protocol

@@ -1,7 +1,8 @@
 # What make check-candidate adds to .ci/run: other servers and platforms, analysis, and the rest of the manual. These
 # suites need root and micromamba.
 
-# Both installations pass the SQL tests on PostgreSQL 16 to 19, and make installcheck passes twice.
+# Both installations pass the SQL tests on PostgreSQL 16 to 19, and make installcheck passes twice. The suite
+# random runs only on 19 here, because conda-forge has built 16 without ICU, and matrix runs it on 17 and 18.
 suite(servers.16 SECONDS 360 BUILDS extension INSTALLS @pytest RUNS tests/packaging/servers.sh 16)
 suite(servers.17 SECONDS 360 BUILDS extension INSTALLS @pytest RUNS tests/packaging/servers.sh 17)
 suite(servers.18 SECONDS 200 BUILDS extension INSTALLS @pytest RUNS tests/packaging/servers.sh 18)
@@ -104,14 +105,17 @@ suite(slow_server.middleware SECONDS 530 BUILDS extension INSTALLS @protocol
 suite(versions.rails SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol @rails
   RUNS client/ruby/test/versions.sh)
 
-# Further frameworks and drivers conform, mostly with the functions in PL/pgSQL. drogon.oldest runs on Debian 13.
+# Each framework also conforms with the other installation, and so do further frameworks and drivers.
+# drogon.oldest runs on Debian 13.
 suite(more_node.protocol SECONDS 90 BUILDS extension INSTALLS @protocol @node
-  RUNS env INSTALLATION=portable ${rules} express,express_4,fastify,hono,hono_middleware,koa,nest)
+  RUNS env INSTALLATION=portable ${rules} express_4,fastify,hono,hono_middleware,koa,nest)
+suite(more_node.express SECONDS 77 BUILDS extension INSTALLS @protocol @node RUNS ${rules} express)
 suite(more_node.apps SECONDS 90 BUILDS extension INSTALLS @protocol @node RUNS client/node/test/apps/run.sh)
 suite(next SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS ${rules} next)
 suite(prisma SECONDS 60 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/prisma.sh)
 suite(more_python SECONDS 90 BUILDS extension INSTALLS @protocol @frameworks
-  RUNS env INSTALLATION=portable ${rules} django,django_atomic,flask,fastapi)
+  RUNS env INSTALLATION=portable ${rules} django,django_atomic,fastapi)
+suite(more_python.flask SECONDS 62 BUILDS extension INSTALLS @protocol @frameworks RUNS ${rules} flask)
 suite(more_middleware SECONDS 60 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable ${rules} go_pq,go_atomic_pq,go_atomic_pgxpool,java)
 suite(drogon.oldest SECONDS 750 BUILDS extension INSTALLS @pytest RUNS tests/drogon/run.sh trixie)
