@@ -19,7 +19,8 @@ from handlers import PRINCIPAL
 from harness import Wait
 
 if TYPE_CHECKING:
-    from record import Recorder, Response, Send
+    from record import Recorder
+    from senders import Response, Send
 
 Session = psycopg.Connection[Any]
 Case = Callable[[Session], bool]  # returns false if a fault got in its way
