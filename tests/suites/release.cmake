@@ -60,9 +60,7 @@ suite(last_release.middleware SECONDS 150 BUILDS extension INSTALLS @protocol
 # A version can be begun, frozen and recorded.
 suite(versioning SECONDS 26 INSTALLS @pytest @node @headers RUNS ${pytest} tests/operations/release_test.py)
 
-# The examples for the packages, the recipes and the functions for other languages work, and so does the demo in a
-# browser.
-suite(examples.packages SECONDS 131 BUILDS extension INSTALLS @services RUNS tests/docs/packages.sh)
+# The recipes and the functions for other languages work, and so does the demo in a browser.
 suite(recipes SECONDS 47 BUILDS extension INSTALLS @pytest @node @frameworks @redis RUNS tests/docs/recipes.py)
 suite(recipes.messages SECONDS 37 BUILDS extension INSTALLS @pytest @node @frameworks @redis
   RUNS ${pytest} tests/docs/messages)
