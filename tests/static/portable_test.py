@@ -64,6 +64,7 @@ SHARED_OPTIONS = {
 SHARED_LONG_OPTIONS = {"--", "--strip-components"}
 FROM_ENVIRONMENT = {
     "cmake",
+    "ctest",
     "curl",
     "make",
     "pg_config",
