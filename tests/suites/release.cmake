@@ -48,7 +48,7 @@ suite(sizing SECONDS 700 BUILDS extension INSTALLS @pytest
 
 # The last release's services work with this database, its responses are ours, and the first examples of its manual
 # work.
-suite(upgrade.last_release SECONDS 166 BUILDS extension INSTALLS @services @headers
+suite(upgrade.last_release SECONDS 144 BUILDS extension INSTALLS @services @headers
   RUNS tests/operations/upgrade/last_release.sh)
 suite(responses SECONDS 62 BUILDS extension INSTALLS @pytest @headers RUNS tests/regress/beside_last_release.sh)
 suite(last_release.cpp SECONDS 185 BUILDS extension installed INSTALLS @services @adapters @cron @headers
