@@ -1,4 +1,4 @@
--- The key store, and two group roles for those who use it. The table is not a member of the extension, so that dumps carry it like any other table.
+-- The key store. The table is not a member of the extension, so that dumps carry it like any other table.
 
 -- +goose Up
 CREATE TABLE idempotency_keys (
@@ -30,40 +30,24 @@ $$;
 
 COMMENT ON TABLE idempotency_keys IS 'Idempotency keys with the final response to each request. Written by the functions of pg_idempotency.';
 
--- Roles belong to the whole cluster: another database may have made them already.
+-- Default privileges are meant for the application's tables, and would open the stored responses to other roles.
 -- +goose StatementBegin
 DO $$
 DECLARE
-  role text;
+  held record;
 BEGIN
-  FOREACH role IN ARRAY ARRAY['idempotency_app', 'idempotency_worker'] LOOP
-    BEGIN
-      EXECUTE format('CREATE ROLE %I NOLOGIN', role);
-    EXCEPTION
-      WHEN duplicate_object OR unique_violation THEN
-        NULL;
-      WHEN insufficient_privilege THEN
-        CONTINUE WHEN to_regrole(role) IS NULL; -- then only the owner of the table uses it
-    END;
-    EXECUTE format('GRANT SELECT ON idempotency_keys TO %I', role);
+  FOR held IN
+    SELECT DISTINCT oid::regclass AS relation, coalesce(nullif(grantee, 0::oid)::regrole::text, 'PUBLIC') AS role
+    FROM pg_catalog.pg_class, pg_catalog.aclexplode(relacl)
+    WHERE grantee <> relowner
+    AND (oid = 'idempotency_keys'::regclass::oid
+      OR oid = 'principals'::regclass::oid AND pg_catalog.obj_description(oid, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
+  LOOP
+    EXECUTE pg_catalog.format('REVOKE ALL ON %s FROM %s', held.relation, held.role);
   END LOOP;
-  IF to_regrole('idempotency_app') IS NOT NULL THEN
-    GRANT INSERT, UPDATE, DELETE ON idempotency_keys TO idempotency_app;
-  END IF;
 END
 $$;
 -- +goose StatementEnd
 
 -- +goose Down
 DROP TABLE idempotency_keys;
-
--- The roles go too, unless another database of the cluster still needs them.
--- +goose StatementBegin
-DO $$
-BEGIN
-  DROP ROLE IF EXISTS idempotency_app, idempotency_worker;
-EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN
-  NULL;
-END
-$$;
--- +goose StatementEnd

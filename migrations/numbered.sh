@@ -15,9 +15,9 @@ text_of() { LC_ALL=C sed -e $'s/\r$//' -e $'1s/^\xef\xbb\xbf//' "$1"; }
 is_ours() { # PATH
   case "${1##*/} $(text_of "$1" | cksum)" in
     '00001_principals.sql 3867600221 408') ;;
-    '00002_idempotency_keys.sql 2333145258 2299') ;;
-    '00003_functions.sql 3301100856 2152') ;;
-    '00004_partitioned_keys.sql 1703222968 4433') ;;
+    '00002_idempotency_keys.sql 1570470533 1933') ;;
+    '00003_functions.sql 108458753 370') ;;
+    '00004_partitioned_keys.sql 996981053 4616') ;;
     '00005_distributed_keys.sql 826411689 1216') ;;
     *) return 1 ;;
   esac
@@ -44,25 +44,19 @@ section() { # PATH Up|Down
   text_of "$1" | awk -v wanted="$2" '/^-- \+goose (Up|Down)$/ { inside = ($3 == wanted) } inside'
 }
 
-# Our released migrations cannot change, so this corrects their calls that an overload could capture.
-without_overloads() {
-  sed -E 's/ (format|to_regrole|to_regproc)\(/ pg_catalog.\1(/g; s/ \* 1000\)/ * 1000::numeric)/'
-}
-
 statements() { # FOLDER FILE Up|Down
   echo 'SET LOCAL search_path = pg_catalog, pg_temp;'
   case $2:$3 in
-    00003_*:Down) removing && return ;; # the migration knows only some of the functions
+    00003_*:Down) removing && return ;; # the migration knows only the extension
     00002_*:Down) steps release_tables ;;
   esac
   # Our migrations name no schema.
   echo "SELECT FROM set_config('search_path', concat_ws(', ', current_setting('idempotency_migrate.home'),"
   echo "  nullif(current_setting('idempotency_migrate.table_path'), '')), true) \\gset"
   case $2:$3 in
-    00004_*) section "$1/$2" "$3" | without_overloads && steps revoke_on_new_keys ;;
     00005_*:Up) steps distribute ;; # the migration knows only our own table of principals
     00005_*:Down) steps undistribute ;;
-    *) section "$1/$2" "$3" | without_overloads ;;
+    *) section "$1/$2" "$3" ;;
   esac
 }
 
@@ -70,11 +64,14 @@ statements() { # FOLDER FILE Up|Down
 run_section() { # FOLDER FILE Up|Down
   local applied=true done='applied'
   [ "$3" = Up ] || applied=false done='took back'
+  [[ $2:$3 != 00005_*:Up ]] || prepare_citus_owner
   run "$2" <<SQL || fail "$2 failed; nothing of it remains"
 $(begin && reading_state)
 SELECT ($(number_of "$2") = ANY (:'ours')) <> $applied AS is_pending \gset
 \if :is_pending
+\o /dev/null
 $(statements "$@")
+\o
 \endif
 COMMIT;
 \if :is_pending

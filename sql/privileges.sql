@@ -1,44 +1,40 @@
--- Says who may call each routine, in both installations. It leaves alone the routines whose oids
--- are in the setting idempotency_migrate.keep_privileges.
+-- The privileges of the routines and the view that this script has created, in both installations.
+-- It leaves alone the objects whose oids are in the setting idempotency_migrate.keep_privileges.
 --
--- idempotency_install grants the restricted routines to our roles. Every role may call the others.
--- Most of those run with their caller's privileges, so the caller still needs access to our tables.
--- The few that run as the owner ask for something else: idempotency_mark, for example, needs the id
--- of the attempt, because a handler can change its role. The GRANT is explicit because default
--- privileges may withhold EXECUTE from PUBLIC.
+-- Default privileges may grant EXECUTE to other roles, or withhold it from PUBLIC. We undo both.
 DO $$
 DECLARE
-  restricted name[] := '{
-    idempotency_add_own_principal,
-    idempotency_begin,
-    idempotency_begin_request,
-    idempotency_cleanup,
-    idempotency_complete,
-    idempotency_delete_expired,
-    idempotency_end_request,
-    idempotency_fingerprint,
-    idempotency_key,
-    idempotency_lookup,
-    idempotency_open_cases,
-    idempotency_resolve,
-    idempotency_save_final,
-    idempotency_schedule_cleanup,
-    idempotency_stats,
-    idempotency_stored_secrets}';
-  routine record;
+  old oid[] := current_setting('idempotency_migrate.keep_privileges');
+  new record;
+  role text;
 BEGIN
-  FOR routine IN
-    SELECT oid::regprocedure AS signature, proname = ANY (restricted) AS is_restricted
+  FOR new IN
+    SELECT 'ROUTINE ' || oid::regprocedure AS object, proowner AS owner,
+      coalesce(proacl, acldefault('f', proowner)) AS acl,
+      ARRAY(SELECT purpose FROM @extschema@.idempotency_install_purposes() WHERE name = proname)
+        AS purposes
     FROM pg_proc
-    WHERE pronamespace = '@extschema@'::regnamespace
-    AND starts_with(proname, 'idempotency_')
-    AND oid <> ALL (current_setting('idempotency_migrate.keep_privileges')::oid[])
+    WHERE pronamespace = '@extschema@'::regnamespace AND starts_with(proname, 'idempotency_')
+    AND oid <> ALL (old)
+    UNION ALL
+    SELECT 'TABLE ' || oid::regclass, relowner, relacl, '{worker}'
+    FROM pg_class
+    WHERE oid = '@extschema@.idempotency_waiting'::regclass AND oid <> ALL (old)
   LOOP
-    IF routine.is_restricted THEN
-      EXECUTE format('REVOKE ALL ON ROUTINE %s FROM PUBLIC', routine.signature);
-    ELSE
-      EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO PUBLIC', routine.signature);
+    IF new.purposes = '{}' THEN
+      EXECUTE format('GRANT EXECUTE ON %s TO PUBLIC', new.object);
+      CONTINUE;
     END IF;
+    FOR role IN
+      SELECT DISTINCT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC')
+      FROM aclexplode(new.acl)
+      WHERE grantee <> new.owner
+    LOOP
+      EXECUTE format('REVOKE ALL ON %s FROM %s', new.object, role);
+    END LOOP;
+    EXECUTE format('GRANT %s ON %s TO pg_database_owner%s',
+      CASE WHEN starts_with(new.object, 'TABLE') THEN 'SELECT' ELSE 'EXECUTE' END, new.object,
+      CASE WHEN 'monitor' = ANY (new.purposes) THEN ', pg_monitor' END);
   END LOOP;
 END
 $$;

@@ -71,8 +71,8 @@ SET LOCAL idempotency_migrate.version = '2.0';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- Creates our tables. They are not members of the extension, so that dumps include their rows.
 
--- Default privileges may let another role add a trigger to a new table. The cleanup, for example,
--- would then run that role's code as the table's owner. A foreign key could stop the cleanup.
+-- Default privileges are meant for the application's tables. On ours, they would let an analyst read
+-- the responses, or let another role add a trigger.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_revoke(new_table regclass)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -86,13 +86,13 @@ BEGIN
     FROM pg_class, aclexplode(relacl)
     WHERE oid = new_table AND grantee <> relowner
   LOOP
-    EXECUTE format('REVOKE TRIGGER, REFERENCES ON %s FROM %s', new_table, role);
+    EXECUTE format('REVOKE ALL ON %s FROM %s', new_table, role);
   END LOOP;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_revoke(regclass) IS
-'Internal: revokes TRIGGER and REFERENCES on a new table from all roles but its owner.';
+'Internal: revokes what default privileges have granted on a new table.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
 RETURNS SETOF text
@@ -105,9 +105,8 @@ DECLARE
   add_constraint text := format(
     'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', principals);
   revoke_defaults text := format('SELECT %s.idempotency_install_revoke($1)', home);
-  database_owner regrole := (SELECT datdba FROM pg_database WHERE datname = current_database());
   create_keys text;
-  open_databases text;
+  readers text;
   missing text;
 BEGIN
   -- Migration 00001 marks the table principals as ours with a COMMENT ON TABLE. We add the
@@ -181,6 +180,9 @@ BEGIN
       USING DETAIL = 'The table of your application has no unique column id of the type uuid.',
       HINT = 'In a schema of its own, pg_idempotency has its own table of principals.';
   END;
+  SELECT string_agg(coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'), ', ') INTO readers
+  FROM pg_class, aclexplode(relacl)
+  WHERE oid = keys::regclass AND privilege_type = 'SELECT' AND grantee <> relowner;
   EXECUTE revoke_defaults USING keys::regclass;
   EXECUTE format('CREATE INDEX ON %s (expires_at)', keys);
   EXECUTE format('COMMENT ON TABLE %s IS %L', keys,
@@ -194,146 +196,823 @@ BEGIN
     NULL; -- this server is built without lz4
   END;
 
-  -- Our roles belong to the whole server. Only the operator knows which logins a database needs.
-  SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname)
-    FILTER (WHERE has_database_privilege('public', oid, 'CONNECT')) INTO open_databases
-  FROM pg_database
-  WHERE datname = current_database()
-  OR oid IN (SELECT dbid FROM pg_shdepend WHERE refobjid = to_regrole('idempotency_app'))
-  HAVING count(*) > 1
-  AND EXISTS (SELECT FROM pg_auth_members WHERE roleid = to_regrole('idempotency_app'));
-  IF open_databases IS NOT NULL THEN
-    RAISE WARNING 'services of other databases can read the responses in: %', open_databases USING
-      DETAIL = 'Several databases have pg_idempotency, and every login may connect to these.',
-      HINT = 'Restrict CONNECT there: see docs/setup.md#install.';
-  END IF;
-
-  IF NOT has_table_privilege(database_owner, keys, 'SELECT') THEN
-    RAISE NOTICE 'the owner of the database cannot read the table %', keys USING
-      DETAIL = format('pg_dump now fails for the role %s.', database_owner),
-      HINT = format('If that role makes your backups, run: GRANT USAGE ON SCHEMA %1$s TO %4$s; '
-        'GRANT SELECT ON %2$s, %3$s TO %4$s;', home, principals, keys, database_owner);
+  IF readers IS NOT NULL THEN
+    RAISE WARNING 'default privileges do not let % read the stored responses', readers USING
+      DETAIL = 'pg_dump fails for a role that cannot read every table.',
+      HINT = format('If one of those roles makes your backups, run: GRANT SELECT ON %s, %s TO ROLE;',
+        principals, keys);
   END IF;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_tables(regnamespace) IS
 'Internal: creates the tables that are missing.';
--- Creates our two group roles.
+-- Creates the table of settings.
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_roles()
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_settings(home regnamespace)
 RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_settings(regnamespace) IS
+'Internal: creates the table of settings if it is missing.';
+-- Keeps the open cases of earlier releases.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_cases(home regnamespace)
+RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_cases(regnamespace) IS
+'Internal: keeps the open cases of earlier releases.';
+-- Our routines, and who may call them.
+
+-- Every role may call a routine that is not in this list. Most of those run with their caller's
+-- privileges, so the caller still needs access to our tables. The few that run as the owner ask for
+-- something else: idempotency_mark, for example, needs the id of the attempt, because a handler can
+-- change its role.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_purposes()
+RETURNS TABLE (name name, purpose text)
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  VALUES
+    ('idempotency_begin'::name, 'service'),
+    ('idempotency_begin_request', 'service'),
+    ('idempotency_complete', 'service'),
+    ('idempotency_end_request', 'service'),
+    ('idempotency_fingerprint', 'service'),
+    ('idempotency_key', 'service'),
+    ('idempotency_lookup', 'service'),
+    ('idempotency_resolve', 'service'),
+    ('idempotency_save_final', 'service'),
+    ('idempotency_cleanup', 'worker'),
+    ('idempotency_delete_expired', 'worker'),
+    ('idempotency_lookup', 'worker'),
+    ('idempotency_open_cases', 'worker'),
+    ('idempotency_schedule_cleanup', 'worker'),
+    ('idempotency_stats', 'worker'),
+    ('idempotency_stored_secrets', 'worker'),
+    -- These reports show no response and no key, so pg_monitor gets them.
+    ('idempotency_open_cases', 'monitor'),
+    ('idempotency_stored_secrets', 'monitor')
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_purposes() IS
+'Internal: the restricted routines, each with the kinds of role that may call it.';
+
+-- The name is not enough, because an application's routines may begin with idempotency_ too.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_routines(home regnamespace)
+RETURNS TABLE (routine regprocedure, name name, owner regrole, runs_as_owner boolean)
+LANGUAGE sql STABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT p.oid, proname, proowner, prosecdef
+  FROM pg_extension AS e
+  JOIN pg_depend AS d ON (d.refclassid, d.refobjid, d.deptype) = (e.tableoid, e.oid, 'e')
+  JOIN pg_proc AS p ON (p.tableoid, p.oid) = (d.classid, d.objid)
+  WHERE e.extname = 'pg_idempotency'
+  UNION
+  -- The SQL-only installation lists its routines in the source of idempotency_objects. The owner
+  -- of the schema could forge that list, so it counts only for routines whose owner has no more
+  -- privileges than the list's.
+  SELECT p.oid, p.proname, p.proowner, p.prosecdef
+  FROM pg_proc AS list
+  JOIN pg_proc AS p USING (pronamespace)
+  WHERE list.oid = to_regprocedure(home || '.idempotency_objects()')
+  AND pg_has_role(list.proowner, p.proowner, 'MEMBER')
+  AND replace(p.oid::regprocedure::text, home || '.', '')
+    = ANY (string_to_array(split_part(list.prosrc, '''', 2), E'\n'))
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_routines(regnamespace) IS
+'Internal: the routines of either installation.';
+
+-- A service is a role that may insert keys, and a worker is one that may call the cleanup.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_new_routines(home regnamespace, known name[])
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  given record;
+BEGIN
+  FOR given IN EXECUTE format($query$
+    WITH ours AS (
+      SELECT * FROM %1$s.idempotency_install_routines($1)
+    ), holder (purpose, role) AS (
+      SELECT 'service', grantee
+      FROM pg_class, aclexplode(relacl)
+      WHERE oid = to_regclass($1 || '.idempotency_keys') AND privilege_type = 'INSERT'
+      UNION
+      SELECT 'worker', grantee
+      FROM ours
+      JOIN pg_proc ON oid = routine, aclexplode(proacl)
+      WHERE name = 'idempotency_cleanup'
+    )
+    SELECT routine, role::regrole
+    FROM ours
+    JOIN %1$s.idempotency_install_purposes() USING (name)
+    JOIN holder USING (purpose)
+    WHERE name <> ALL ($2) AND role <> 0 AND NOT has_function_privilege(role, routine, 'EXECUTE')
+    $query$, home)
+    USING home, known
+  LOOP
+    EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO %s', given.routine, given.role);
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_new_routines(regnamespace, name[]) IS
+'Internal: grants each restricted routine whose name is new to the present services or workers.';
+-- Gives a role access to the keys of this database.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_missing(
+  home regnamespace, role regrole, purpose text)
+RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- What is restricted has to be granted by name, because the role may hold it only through a
+  -- group that it will leave. A hardened database also denies the other routines to PUBLIC.
+  RETURN QUERY EXECUTE format($query$
+    WITH on_table (purpose, relation, privileges) AS (
+      VALUES
+        ('service', to_regclass($1 || '.idempotency_keys'), '{SELECT,INSERT,UPDATE,DELETE}'::text[]),
+        ('service', %1$s.idempotency_own_principals(), '{INSERT}'),
+        ('worker', to_regclass($1 || '.idempotency_keys'), '{SELECT}'),
+        ('worker', to_regclass($1 || '.idempotency_waiting'), '{SELECT}')
+    )
+    SELECT format('USAGE ON SCHEMA %%s', $1)
+    WHERE NOT has_schema_privilege($2, $1, 'USAGE')
+    UNION ALL
+    SELECT format('%%s ON TABLE %%s', privilege, relation)
+    FROM on_table
+    JOIN pg_class ON oid = relation, unnest(privileges) AS privilege
+    WHERE purpose = $3
+    AND NOT EXISTS (
+      SELECT FROM aclexplode(coalesce(relacl, acldefault('r', relowner)))
+      WHERE grantee = $2 AND privilege_type = privilege)
+    UNION ALL
+    SELECT format('EXECUTE ON ROUTINE %%s', routine)
+    FROM %1$s.idempotency_install_routines($1)
+    JOIN pg_proc ON oid = routine
+    LEFT JOIN %1$s.idempotency_install_purposes() USING (name)
+    WHERE purpose IS NULL AND NOT has_function_privilege($2, routine, 'EXECUTE')
+    OR purpose = $3 AND $2 NOT IN (
+      SELECT grantee FROM aclexplode(coalesce(proacl, acldefault('f', proowner))))
+    $query$, home)
+  USING home, role, purpose;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_missing(regnamespace, regrole, text) IS
+'Internal: lists the privileges that a role lacks for a purpose.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_grant(role regrole, purpose text DEFAULT 'service')
+RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  role text;
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  owner regrole := (
+    SELECT relowner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'));
+  list_missing text := format('SELECT %s.idempotency_install_missing($1, $2, $3)', home);
+  missing text;
 BEGIN
-  FOREACH role IN ARRAY ARRAY['idempotency_app', 'idempotency_worker'] LOOP
-    CONTINUE WHEN to_regrole(role) IS NOT NULL;
+  IF role IS NULL OR (purpose IN ('service', 'worker')) IS NOT TRUE THEN
+    RAISE invalid_parameter_value USING MESSAGE = 'idempotency_grant needs a role and a purpose',
+      DETAIL = 'The purpose is service, which is the default, or worker.',
+      HINT = 'For example, run: SELECT idempotency_grant(''shop_app'');';
+  ELSIF role::text IN ('idempotency_app', 'idempotency_worker') THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('the role %s cannot get access', role),
+      DETAIL = 'The services of other databases may be its members.',
+      HINT = 'Name the login of your service, or a group of your own.';
+  ELSIF owner IS NULL THEN
+    RAISE SQLSTATE 'IK005' USING MESSAGE = 'table idempotency_keys is missing',
+      DETAIL = 'There is nothing to grant yet.',
+      HINT = format('First run: SELECT %s.idempotency_install();', home);
+  ELSIF NOT pg_has_role(owner, 'USAGE') THEN
+    RAISE insufficient_privilege USING MESSAGE = 'you may not give access to the keys',
+      DETAIL = format('Their table belongs to the role %s.', owner),
+      HINT = 'Run this as the role that has installed pg_idempotency, or as a superuser.';
+  END IF;
+
+  FOR missing IN EXECUTE list_missing USING home, role, purpose LOOP
+    EXECUTE format('GRANT %s TO %s', missing, role);
+  END LOOP;
+  -- PostgreSQL only warns if the caller holds a privilege, but may not pass it on.
+  FOR missing IN EXECUTE list_missing USING home, role, purpose LOOP
+    RAISE insufficient_privilege USING MESSAGE = format('you may not grant %s', missing),
+      DETAIL = 'That object has another owner than the table of keys.',
+      HINT = 'Run this as a superuser, or as a member of both owners.';
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_grant(regrole, text) IS
+'Gives a role access to the keys of this database. A `service` handles requests and settles '
+'cases. A `worker` runs the cleanup and the reports. Both can read the stored responses. Call it '
+'as the role that has installed pg_idempotency. You can run it again, because it adds only what '
+'is missing. Example: SELECT idempotency_grant(CURRENT_USER::regrole, ''worker'');';
+-- Locks the tables in the setting idempotency_migrate.tables. Requests wait from here on. The
+-- installer also needs that before this function exists, so it runs the body as a DO block.
+--
+-- While a statement waits for such a lock, all new requests queue up behind it, and during a dump
+-- that could last for hours. So we try to lock with a short timeout, and try again when the
+-- transactions that were in the way have ended. The caller's lock_timeout limits all tries
+-- together.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_lock()
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS
+$lock$
+DECLARE
+  tables regclass[] := current_setting('idempotency_migrate.tables');
+  own_timeout text := current_setting('lock_timeout');
+  deadline timestamptz := coalesce(
+    clock_timestamp() + nullif(own_timeout, '0')::interval, 'infinity');
+  patience interval := '500 milliseconds';
+  wait interval;
+  wanted regclass;
+  holders text[];
+BEGIN
+  LOOP
     BEGIN
-      EXECUTE format('CREATE ROLE %I NOLOGIN', role);
-      RETURN NEXT 'created the role ' || role;
-    EXCEPTION
-      WHEN duplicate_object OR unique_violation THEN
-        NULL; -- roles belong to the cluster, and another database was faster
-      WHEN insufficient_privilege THEN
-        RAISE WARNING 'the role % does not exist, and you may not create it', role
-          USING DETAIL = 'Only the owner of the table can use the functions.',
-          HINT = 'If another role needs them, let an administrator create our roles, and then '
-            'install again. See docs/setup.md#without-the-extension.';
+      wait := patience;
+      FOREACH wanted IN ARRAY tables LOOP
+        PERFORM set_config('lock_timeout', greatest(1, ceil(1000 * extract(
+          epoch FROM least(deadline, clock_timestamp() + wait) - clock_timestamp())))::text, true);
+        EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', wanted);
+        -- A request may hold the next table while it waits for this one. We give up long before
+        -- PostgreSQL would end that request as a deadlock.
+        wait := '20 milliseconds';
+      END LOOP;
+      PERFORM set_config('lock_timeout', own_timeout, true);
+      RETURN;
+    EXCEPTION WHEN lock_not_available THEN
+      IF clock_timestamp() >= deadline THEN
+        RAISE;
+      END IF;
+    END;
+
+    holders := ARRAY(
+      SELECT virtualtransaction
+      FROM pg_locks
+      JOIN pg_database AS d ON d.oid = database
+      WHERE datname = current_database() AND relation = wanted
+      AND pid IS DISTINCT FROM pg_backend_pid());
+    -- Sleep until the transactions that hold the table have ended. Do not wait for a transaction
+    -- that itself waits for a lock, because we may hold that lock. PostgreSQL cannot detect that
+    -- deadlock while we sleep, but only when we try to lock the table again.
+    WHILE clock_timestamp() < deadline AND EXISTS (
+      SELECT FROM pg_locks
+      WHERE virtualtransaction = ANY (holders)
+      GROUP BY virtualtransaction
+      HAVING bool_and(granted))
+    LOOP
+      PERFORM pg_sleep(0.1);
+    END LOOP;
+    -- Next time, begin with the table that was busy, and wait longer for it. If slow requests
+    -- overlap, the table is never free, so a short wait would always fail.
+    tables := wanted || array_remove(tables, wanted);
+    patience := least(2 * patience, '1 minute');
+  END LOOP;
+END
+$lock$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_lock() IS
+'Internal: locks our tables, without making requests wait behind a long transaction.';
+-- The owner of our tables. The cleanup, the mark, the reports and the foreign key act as that role,
+-- and so does each trigger that they fire. So it is never a superuser.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_role()
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  -- Citus would not pass on later changes of a role that the extension's script has made, and
+  -- cannot try the login of a role that is not committed. So there, the role comes first.
+  IF to_regrole('idempotency_owner') IS NULL
+    AND NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+  THEN
+    CREATE ROLE idempotency_owner;
+  END IF;
+EXCEPTION WHEN duplicate_object OR unique_violation THEN
+  NULL; -- roles belong to the whole server, and another database was faster
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_role() IS
+'Internal: creates the role idempotency_owner if it is missing.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_check_role()
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  owner regrole := to_regrole('idempotency_owner');
+  own_role text := current_setting('role');
+  faults text;
+BEGIN
+  SELECT nullif(concat_ws(', ',
+    (SELECT 'the members ' || string_agg(DISTINCT member::regrole::text, ', ')
+      FROM pg_auth_members WHERE roleid = owner),
+    (SELECT 'the groups ' || string_agg(DISTINCT roleid::regrole::text, ', ')
+      FROM pg_auth_members WHERE member = owner),
+    CASE WHEN rolsuper OR rolcreaterole OR rolcreatedb OR rolreplication OR rolbypassrls
+      THEN 'special rights' END,
+    -- Only a loaded module can define a setting that SHOW ALL lists.
+    CASE WHEN rolcanlogin AND NOT EXISTS (SELECT FROM pg_settings WHERE name = 'citus.version')
+      THEN 'a login' END), '')
+  INTO faults
+  FROM pg_roles
+  WHERE oid = owner;
+  IF faults IS NOT NULL THEN
+    RAISE duplicate_object USING MESSAGE = 'the role idempotency_owner has another purpose',
+      DETAIL = format('It would own the stored responses, but it has %s.', faults),
+      HINT = 'Take those away. If the role is your own, rename it.';
+  ELSIF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+    RETURN;
+  ELSIF (SELECT rolcanlogin FROM pg_roles WHERE oid = owner) IS NOT TRUE THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'Citus needs the role idempotency_owner with a login',
+      DETAIL = 'Citus connects to its nodes as the owner of a table.',
+      HINT = 'Run pg_idempotency setup or migrations/migrate up as a superuser, which prepare it.';
+  END IF;
+
+  SET LOCAL ROLE idempotency_owner;
+  SELECT string_agg(nodename || ':' || nodeport, ', ') INTO faults
+  FROM pg_dist_node
+  WHERE isactive AND noderole = 'primary' AND NOT citus_check_connection_to_node(nodename, nodeport);
+  PERFORM set_config('role', own_role, true);
+  IF faults IS NOT NULL THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = format('the role idempotency_owner cannot log in at %s', faults),
+      DETAIL = 'Citus connects to its nodes as the owner of a table.',
+      HINT = 'Let the nodes admit that role from each other, as they do the role of your service. '
+        'Then run this again.';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_check_role() IS
+'Internal: raises an error unless the role idempotency_owner can safely own our tables.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_owner(home regnamespace, tables regclass[])
+RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  keys regclass := home || '.idempotency_keys';
+  superusers oid[] := ARRAY(SELECT oid FROM pg_roles WHERE rolsuper);
+  of_superusers regclass[] := ARRAY(
+    SELECT oid FROM pg_class WHERE oid = ANY (tables) AND relowner = ANY (superusers));
+  owner regrole := (SELECT relowner FROM pg_class WHERE oid = keys);
+  relation regclass;
+  new_owner regrole;
+  routine regprocedure;
+BEGIN
+  IF NOT current_setting('is_superuser')::boolean THEN
+    RETURN;
+  END IF;
+  IF of_superusers <> '{}' OR owner::text = 'idempotency_owner' THEN
+    EXECUTE format(
+      'SELECT %1$s.idempotency_install_role(), %1$s.idempotency_install_check_role()', home);
+  END IF;
+  IF keys = ANY (of_superusers) THEN
+    owner := to_regrole('idempotency_owner');
+  END IF;
+
+  PERFORM set_config('idempotency_migrate.tables', ARRAY(
+    SELECT one FROM unnest(tables) AS one WHERE one = ANY (of_superusers))::text, true);
+  EXECUTE format('SELECT %s.idempotency_install_lock()', home);
+  FOREACH relation IN ARRAY of_superusers LOOP
+    -- A superuser writes the settings, so the extension does not leave them to an ordinary role.
+    new_owner := CASE relation
+      WHEN to_regclass(home || '.idempotency_settings') THEN to_regrole('idempotency_owner')
+      ELSE owner
+    END;
+    -- A forced policy has never applied to the superuser, and would stop the cleanup.
+    IF (SELECT relforcerowsecurity FROM pg_class WHERE oid = relation) THEN
+      EXECUTE format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', relation);
+    END IF;
+    EXECUTE format('ALTER TABLE %s OWNER TO %s', relation, new_owner);
+    RETURN NEXT format('gave %s to %s', relation, new_owner);
+  END LOOP;
+
+  -- The other routines stay with the superuser, so that the new owner cannot replace them.
+  FOR routine IN
+    EXECUTE format('SELECT routine FROM %s.idempotency_install_routines($1) '
+      'WHERE runs_as_owner AND owner = ANY ($2)', home)
+    USING home, superusers
+  LOOP
+    EXECUTE format('ALTER ROUTINE %s OWNER TO %s', routine, owner);
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_owner(regnamespace, regclass[]) IS
+'Internal: takes our tables, and the routines that run as their owner, away from superusers.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_owners_needs(home regnamespace)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  keys pg_class := (SELECT c FROM pg_class AS c WHERE oid = (home || '.idempotency_keys')::regclass);
+  missing text;
+BEGIN
+  -- The cleanup creates the partitions, and the reports call our other routines.
+  FOR missing IN EXECUTE format($query$
+    SELECT format('%%s ON SCHEMA %%s', privilege, $1)
+    FROM unnest('{USAGE, CREATE}'::text[]) AS privilege
+    WHERE (privilege = 'USAGE' OR $3) AND NOT has_schema_privilege($2, $1, privilege)
+    AND has_schema_privilege($1, privilege || ' WITH GRANT OPTION')
+    UNION ALL
+    SELECT format('EXECUTE ON ROUTINE %%s', routine)
+    FROM %s.idempotency_install_routines($1)
+    WHERE NOT has_function_privilege($2, routine, 'EXECUTE') AND pg_has_role(owner, 'USAGE')
+    $query$, home)
+    USING home, keys.relowner, keys.relkind = 'p'
+  LOOP
+    EXECUTE format('GRANT %s TO %s', missing, keys.relowner::regrole);
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_owners_needs(regnamespace) IS
+'Internal: grants the owner of the keys what the routines that act as that role need.';
+-- Releases before 2.0 gave access to two groups of the whole server, so the service of one database
+-- could read the responses in another. These functions move that access to the members who belong
+-- to this database. A dump of those releases has the same grants.
+
+-- The operator can name members in the setting idempotency_migrate.keep, which also says that the
+-- doubtful ones do not belong here.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_judge(groups regrole[])
+RETURNS TABLE (old_group regrole, member regrole, verdict text)
+LANGUAGE sql STABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  WITH RECURSIVE given AS (
+    SELECT (SELECT oid FROM pg_database WHERE datname = current_database()) AS here,
+      nullif(current_setting('idempotency_migrate.keep', true), '')::regrole[]::oid[] AS named
+  ), usable AS (
+    -- Since PostgreSQL 16, a membership can be only the right to administer a role.
+    SELECT DISTINCT roleid, m.member, pg_has_role(m.member, roleid, 'USAGE') AS inherits
+    FROM pg_auth_members AS m
+    JOIN pg_roles AS r ON r.oid = m.member AND NOT rolsuper
+    WHERE pg_has_role(m.member, roleid, 'USAGE') OR pg_has_role(m.member, roleid,
+      CASE WHEN current_setting('server_version_num')::integer < 160000 THEN 'MEMBER' ELSE 'SET' END)
+  ), direct AS (
+    SELECT * FROM usable WHERE roleid = ANY (groups) AND member <> ALL (groups)
+  ), below (member, role) AS (
+    -- The roles that can act as a member.
+    SELECT member, member FROM direct
+    UNION
+    SELECT below.member, usable.member FROM below JOIN usable ON roleid = role
+  ), above (member, role) AS (
+    -- The roles that a member can act as.
+    SELECT member, member FROM direct
+    UNION
+    SELECT above.member, roleid FROM above JOIN usable ON usable.member = role
+    WHERE roleid <> ALL (groups)
+  ), trace AS (
+    -- A trace is anything that one of those roles owns or was granted, in a database or on it.
+    SELECT member, bool_or(database = here) AS is_here, bool_or(database <> here) AS is_elsewhere
+    FROM (TABLE below UNION TABLE above) AS family
+    JOIN pg_roles AS r ON r.oid = role AND NOT rolsuper AND NOT starts_with(rolname, 'pg_')
+    JOIN pg_shdepend ON refobjid = role AND (dbid <> 0 OR classid = 'pg_database'::regclass)
+    CROSS JOIN coalesce(nullif(dbid, 0), objid) AS database
+    CROSS JOIN given
+    GROUP BY member
+  ), can_connect AS (
+    SELECT member
+    FROM given, below
+    JOIN pg_roles AS r ON r.oid = role
+    WHERE rolcanlogin AND has_database_privilege(role, here, 'CONNECT')
+  )
+  SELECT roleid, member, CASE
+    WHEN member = ANY (named) THEN 'keep'
+    WHEN EXISTS (
+      SELECT FROM unnest(named) AS role
+      WHERE pg_has_role(member, role, 'USAGE') AND roleid = to_regrole('idempotency_app')
+      AND role NOT IN (SELECT member FROM direct))
+      THEN 'inherits'
+    WHEN is_here IS NOT TRUE AND member NOT IN (TABLE can_connect) THEN 'stranger'
+    -- This member switches to the group with SET ROLE, so a grant to the member would not help.
+    WHEN NOT inherits THEN 'doubtful'
+    WHEN is_here THEN 'keep'
+    WHEN is_elsewhere THEN 'doubtful'
+    WHEN EXISTS (SELECT FROM pg_shdepend WHERE refobjid = ANY (groups) AND dbid NOT IN (0, here))
+      THEN 'doubtful'
+    ELSE 'keep'
+  END
+  FROM given, direct
+  LEFT JOIN trace USING (member)
+  UNION ALL
+  -- A named role that is no member is a service, such as a new group of all tenants.
+  SELECT to_regrole('idempotency_app'), role, 'keep'
+  FROM given, unnest(named) AS role
+  WHERE role NOT IN (SELECT member FROM direct) AND role <> ALL (groups)
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_judge(regrole[]) IS
+'Internal: says which members of the former groups use the keys of this database.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_heirs(home regnamespace, groups regrole[])
+RETURNS jsonb
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- All privileges of a table have to fit into one row of the catalog.
+  most_roles constant integer := 1000;
+  doubtful text;
+  kept integer;
+  heirs jsonb;
+BEGIN
+  EXECUTE format($query$
+    WITH judged AS (SELECT * FROM %s.idempotency_install_judge($1))
+    SELECT
+      (SELECT string_agg(DISTINCT member::text, ', ') FROM judged WHERE verdict = 'doubtful'),
+      (SELECT count(DISTINCT member::oid) FROM judged WHERE verdict = 'keep'),
+      (SELECT coalesce(jsonb_object_agg(old_group::text, members), '{}') FROM (
+        SELECT old_group, string_agg(DISTINCT member::text, ', ') AS members
+        FROM judged
+        WHERE verdict = 'keep' AND old_group IS NOT NULL
+        GROUP BY old_group) AS each_group)$query$, home)
+  INTO doubtful, kept, heirs
+  USING groups;
+
+  IF doubtful IS NOT NULL AND coalesce(current_setting('idempotency_migrate.keep', true), '') = ''
+  THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'cannot tell whether these roles use the keys of this database: '
+        || left(doubtful, 500),
+      DETAIL = 'The groups idempotency_app and idempotency_worker lose their access, which goes '
+        'to their members by name. These members may serve another database, or use SET ROLE.',
+      HINT = 'Name those that do, with pg_idempotency setup --service. Or first run: '
+        'SET idempotency_migrate.keep = ''{a, b}''; That list can be empty.';
+  ELSIF kept > most_roles THEN
+    RAISE program_limit_exceeded USING MESSAGE = format('%s roles use the keys', kept),
+      DETAIL = format('A table cannot list many more than %s roles.', most_roles),
+      HINT = 'Make them members of one role of your own, and name that role with '
+        'pg_idempotency setup --service.';
+  ELSIF doubtful IS NOT NULL THEN
+    RAISE WARNING 'these roles have no access to the keys any more: %', left(doubtful, 500) USING
+      DETAIL = 'You have not named them, and they may serve another database.',
+      HINT = format('If one of them needs access, run: SELECT %s.idempotency_grant(''ROLE'');', home);
+  END IF;
+  RETURN heirs;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_heirs(regnamespace, regrole[]) IS
+'Internal: the roles that take the place of each former group, or an error if in doubt.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_policies(
+  home regnamespace, tables regclass[], heirs jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  -- The policy of the manual fits every role, so it also serves a service that is added later.
+  own_keys constant text :=
+    $q$(principal_id = (NULLIF(current_setting('app.principal'::text, true), ''::text))::uuid)$q$;
+  policy record;
+BEGIN
+  FOR policy IN
+    SELECT polname, polrelid::regclass AS relation, CASE
+      WHEN polpermissive AND polroles = ARRAY[to_regrole('idempotency_app')::oid]
+        AND pg_get_expr(polqual, polrelid) = own_keys THEN 'PUBLIC'
+      ELSE (
+        SELECT string_agg(coalesce(heirs ->> role::regrole::text, role::regrole::text), ', ')
+        FROM unnest(polroles) AS role)
+    END AS roles
+    FROM pg_policy
+    WHERE polrelid = ANY (tables)
+    AND polroles && ARRAY[to_regrole('idempotency_app'), to_regrole('idempotency_worker')]::oid[]
+  LOOP
+    -- The tables may also get a new owner, so we lock them all at once.
+    PERFORM set_config('idempotency_migrate.tables', tables::text, true);
+    EXECUTE format('SELECT %s.idempotency_install_lock()', home);
+    EXECUTE format('ALTER POLICY %I ON %s TO %s', policy.polname, policy.relation, policy.roles);
+  END LOOP;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_policies(regnamespace, regclass[], jsonb) IS
+'Internal: replaces the former groups in the policies of our tables.';
+
+-- Each member gets what its group actually has, so what an operator has revoked stays revoked.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_members(home regnamespace, tables regclass[])
+RETURNS SETOF text
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  groups regrole[] := ARRAY(
+    SELECT oid FROM pg_roles WHERE rolname IN ('idempotency_app', 'idempotency_worker'));
+  routines oid[];
+  principals regclass;
+  heirs jsonb;
+  held record;
+BEGIN
+  EXECUTE format('SELECT ARRAY(SELECT routine FROM %1$s.idempotency_install_routines($1)), '
+    '%1$s.idempotency_own_principals()', home)
+  INTO routines, principals
+  USING home;
+
+  FOR held IN
+    SELECT object, owner::regrole, grantee::regrole AS old_group,
+      string_agg(privilege_type || columns, ', ') AS privileges
+    FROM (
+      SELECT 'TABLE ' || oid::regclass, '', relowner, relacl
+      FROM pg_class
+      WHERE oid = ANY (tables || to_regclass(home || '.idempotency_waiting'))
+      UNION ALL
+      SELECT 'TABLE ' || attrelid::regclass, format(' (%I)', attname), relowner, attacl
+      FROM pg_attribute
+      JOIN pg_class ON oid = attrelid
+      WHERE attrelid = ANY (tables) AND NOT attisdropped
+      UNION ALL
+      SELECT 'ROUTINE ' || oid::regprocedure, '', proowner, proacl
+      FROM pg_proc
+      WHERE oid = ANY (routines)
+    ) AS ours (object, columns, owner, acl), aclexplode(acl)
+    WHERE grantee = ANY (groups)
+    GROUP BY object, owner, grantee
+  LOOP
+    IF NOT pg_has_role(held.owner, 'USAGE') THEN
+      RAISE insufficient_privilege USING
+        MESSAGE = format('you may not take %s away from %s', held.object, held.old_group),
+        DETAIL = format('It belongs to the role %s.', held.owner),
+        HINT = 'Run this as a superuser, or as a member of that role.';
+    ELSIF heirs IS NULL THEN
+      EXECUTE format('SELECT %s.idempotency_install_heirs($1, $2)', home) INTO heirs
+      USING home, groups;
+    END IF;
+    IF heirs ? held.old_group::text THEN
+      EXECUTE format('GRANT %s ON %s TO %s',
+        held.privileges, held.object, heirs ->> held.old_group::text);
+    END IF;
+    EXECUTE format('REVOKE %s ON %s FROM %s', held.privileges, held.object, held.old_group);
+  END LOOP;
+  IF heirs IS NULL THEN
+    RETURN;
+  END IF;
+
+  FOR held IN SELECT key AS old_group, value AS members FROM jsonb_each_text(heirs) LOOP
+    -- The group keeps its USAGE, because the application may have objects in our schema.
+    IF NOT has_schema_privilege('public', home, 'USAGE')
+      AND has_schema_privilege(held.old_group, home, 'USAGE')
+      AND has_schema_privilege(home, 'USAGE WITH GRANT OPTION')
+    THEN
+      EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', home, held.members);
+    END IF;
+    IF held.old_group = 'idempotency_app'
+      AND has_table_privilege(principals, 'INSERT WITH GRANT OPTION')
+    THEN
+      EXECUTE format('GRANT INSERT ON %s TO %s', principals, held.members);
+    END IF;
+    RETURN NEXT format('gave the access of %s to %s', held.old_group, left(held.members, 500));
+  END LOOP;
+  RETURN NEXT 'the groups idempotency_app and idempotency_worker have no access any more';
+  EXECUTE format('SELECT %s.idempotency_install_policies($1, $2, $3)', home)
+  USING home, tables, heirs;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_members(regnamespace, regclass[]) IS
+'Internal: moves the privileges of the former groups to their members.';
+-- Who has access to our tables without a grant of the operator.
+
+-- The owner of the database settles cases, erases users, chooses the settings, and makes dumps.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_first_grants(home regnamespace, tables regclass[])
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  missing text;
+BEGIN
+  -- A handler may switch to any role, which then calls idempotency_mark. But USAGE on a schema that
+  -- we share would also open the functions of the application.
+  IF home::text <> 'public'
+    AND has_schema_privilege(home, 'USAGE WITH GRANT OPTION')
+    AND (SELECT nspacl IS NULL FROM pg_namespace WHERE oid = home)
+    AND NOT EXISTS (
+      SELECT FROM (
+        SELECT proname FROM pg_proc WHERE pronamespace = home
+        UNION ALL
+        SELECT relname FROM pg_class WHERE relnamespace = home) AS object (name)
+      WHERE name !~ '^idempotency_' AND name NOT IN ('principals', 'principals_pkey'))
+  THEN
+    EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
+  END IF;
+
+  FOR missing IN
+    EXECUTE format($query$
+      SELECT %s.idempotency_install_missing($1, 'pg_database_owner'::regrole, purpose)
+      FROM unnest('{service, worker}'::text[]) AS purpose
+      UNION
+      SELECT format('%%s ON %%s', CASE relname
+        WHEN 'idempotency_settings' THEN 'SELECT, INSERT, UPDATE, DELETE' ELSE 'SELECT' END,
+        oid::regclass)
+      FROM pg_class
+      WHERE oid = ANY ($2) AND NOT relispartition AND pg_has_role(relowner, 'USAGE')$query$, home)
+    USING home, tables
+  LOOP
+    BEGIN
+      EXECUTE format('GRANT %s TO pg_database_owner', missing);
+    EXCEPTION WHEN insufficient_privilege THEN
+      NULL; -- the extension's objects belong to a superuser, and the caller owns only the tables
     END;
   END LOOP;
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_roles() IS
-'Internal: creates the roles that are missing.';
--- The privileges that our roles need.
+COMMENT ON FUNCTION @extschema@.idempotency_install_first_grants(regnamespace, regclass[]) IS
+'Internal: the privileges of a new installation.';
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_grants(home regnamespace)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_access(home regnamespace)
 RETURNS SETOF text
-LANGUAGE sql STABLE STRICT PARALLEL SAFE
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
-  WITH role (app, worker) AS (
-    SELECT to_regrole('idempotency_app'), to_regrole('idempotency_worker')
-  ), on_table (grantee, name, privilege) AS (
-    SELECT app, 'idempotency_keys', unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) FROM role
-    UNION ALL
-    SELECT worker, unnest('{idempotency_keys, idempotency_waiting}'::text[]), 'SELECT' FROM role
-    UNION ALL
-    -- Only the SQL-only installation uses idempotency_settings. With the extension, such a table is
-    -- left over from an SQL-only installation or belongs to the application, so we grant nothing.
-    SELECT unnest(ARRAY[app, worker]), 'idempotency_settings', 'SELECT' FROM role
-    WHERE NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency')
-  ), on_routine (grantee, signature) AS (
-    -- Only the SQL-only installation has the last routine of each list.
-    SELECT app, unnest(ARRAY[
-      'begin(uuid, uuid, text, bytea, interval, timestamptz)',
-      'complete(uuid, uuid, integer, jsonb, uuid)',
-      'save_final(uuid, uuid, text, bytea, integer, jsonb, uuid, interval, timestamptz)',
-      'key(text[])',
-      'begin_request(uuid, text, text, bytea, text, text, interval, timestamptz)',
-      'end_request(uuid, text, integer, text, boolean, uuid, text)',
-      'fingerprint(text, text, bytea)',
-      'fingerprint(text, text, text)',
-      'lookup(text, text, text, boolean)',
-      'resolve(uuid, uuid, integer, jsonb, jsonb, uuid)',
-      format('add_own_principal(%s)', to_regtype(home || '.idempotency_id_from_app'))])
-    FROM role
-    UNION ALL
-    SELECT worker, unnest(ARRAY[
-      'lookup(text, text, text, boolean)',
-      'stats()', 'schedule_cleanup()', 'cleanup(integer)', 'delete_expired(integer)'])
-    FROM role
-    UNION ALL
-    -- These reports show no response and no key, so every role that monitors the server gets them.
-    SELECT grantee, unnest(ARRAY['open_cases()', 'stored_secrets(integer)'])
-    FROM role, unnest(ARRAY[worker, 'pg_monitor'::regrole]) AS grantee
-  ), our_routine AS (
-    SELECT p.oid, p.proname
-    FROM pg_extension AS e
-    JOIN pg_depend AS d ON (d.refclassid, d.refobjid, d.deptype) = (e.tableoid, e.oid, 'e')
-    JOIN pg_proc AS p ON (p.tableoid, p.oid) = (d.classid, d.objid)
-    WHERE e.extname = 'pg_idempotency'
-    UNION
-    -- The SQL-only installation lists its routines in the source of idempotency_objects. The owner
-    -- of the schema could forge that list, so it counts only for routines of the list's own owner.
-    SELECT p.oid, p.proname
-    FROM pg_proc AS list
-    JOIN pg_proc AS p USING (pronamespace, proowner)
-    WHERE list.oid = to_regprocedure(home || '.idempotency_objects()')
-    AND replace(p.oid::regprocedure::text, home || '.', '')
-      = ANY (string_to_array(split_part(list.prosrc, '''', 2), E'\n'))
-  ), public_routine (routine) AS (
-    SELECT oid::regprocedure
-    FROM our_routine
-    WHERE proname NOT IN (SELECT 'idempotency_' || split_part(signature, '(', 1) FROM on_routine)
-  )
-  SELECT format('USAGE ON SCHEMA %s TO %s', home, grantee)
-  FROM role, unnest(ARRAY[app, worker]) AS grantee
-  WHERE NOT has_schema_privilege(grantee, home, 'USAGE')
-  UNION ALL
-  SELECT format('%s ON TABLE %s TO %s', privilege, relation, grantee)
-  FROM on_table, to_regclass(home || '.' || name) AS relation
-  WHERE NOT has_table_privilege(grantee, relation, privilege)
-  UNION ALL
-  SELECT format('EXECUTE ON ROUTINE %s TO %s', routine, grantee)
-  FROM on_routine, to_regprocedure(home || '.idempotency_' || signature) AS routine
-  WHERE NOT has_function_privilege(grantee, routine, 'EXECUTE')
-  UNION ALL
-  -- A hardened database denies EXECUTE to PUBLIC on purpose, so only our roles get it back. The
-  -- table's owner needs it too, because the cleanup and the reports run as that role.
-  SELECT format('EXECUTE ON ROUTINE %s TO %s -- in place of PUBLIC', routine, grantee)
-  FROM role, public_routine, unnest(ARRAY[app, worker, (
-    SELECT relowner::regrole FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'))])
-    AS grantee
-  WHERE NOT has_function_privilege(grantee, routine, 'EXECUTE')
+DECLARE
+  keys regclass := home || '.idempotency_keys';
+  settings regclass := to_regclass(home || '.idempotency_settings');
+  -- The tables are new, were restored without their privileges, or are about to get a new owner.
+  -- At any other time, an operator may have revoked the first grants on purpose.
+  needs_first_grants boolean := (
+    SELECT pg_has_role(relowner, 'USAGE') AND (
+      rolsuper OR NOT EXISTS (SELECT FROM aclexplode(relacl) WHERE grantee <> relowner))
+    FROM pg_class AS c
+    JOIN pg_roles AS owner ON owner.oid = relowner
+    WHERE c.oid = keys);
+  tables regclass[];
+  held record;
+BEGIN
+  EXECUTE format($query$
+    SELECT ARRAY(
+      SELECT oid
+      FROM pg_class
+      WHERE relkind IN ('r', 'p')
+      AND (oid IN ($1, $2, %s.idempotency_own_principals())
+        OR oid IN (SELECT relid FROM pg_partition_tree($1)))
+      ORDER BY oid <> $1, oid)$query$, home)
+  INTO tables
+  USING keys, settings;
+
+  -- Whoever may add a trigger can get code run as the table's owner, and as a superuser who erases
+  -- a key. GRANT ALL includes that privilege, and no user of ours needs it.
+  FOR held IN
+    SELECT DISTINCT oid::regclass AS relation,
+      coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') AS role
+    FROM pg_class, aclexplode(relacl)
+    WHERE oid = ANY (tables) AND privilege_type = 'TRIGGER' AND grantee <> relowner
+    AND pg_has_role(relowner, 'USAGE')
+  LOOP
+    EXECUTE format('REVOKE TRIGGER ON %s FROM %s CASCADE', held.relation, held.role);
+    RETURN NEXT format('revoked TRIGGER on %s from %s', held.relation, held.role);
+  END LOOP;
+
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_members($1, $2)', home)
+  USING home, tables;
+  IF needs_first_grants THEN
+    EXECUTE format('SELECT %s.idempotency_install_first_grants($1, $2)', home) USING home, tables;
+  END IF;
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_owner($1, $2)', home)
+  USING home, tables;
+  EXECUTE format('SELECT %s.idempotency_install_owners_needs($1)', home) USING home;
+  IF (SELECT relkind = 'p' FROM pg_class WHERE oid = keys) THEN
+    EXECUTE format('SELECT %s.idempotency_install_partition_access($1)', home) USING keys;
+  END IF;
+END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_install_grants(regnamespace) IS
-'Internal: lists the privileges that idempotency_app, idempotency_worker and pg_monitor lack.';
+COMMENT ON FUNCTION @extschema@.idempotency_install_access(regnamespace) IS
+'Internal: gives our tables a safe owner, and leaves access only to named roles.';
 -- The warnings at the end of an installation.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_warnings(home regnamespace)
@@ -345,7 +1024,6 @@ DECLARE
   keys regclass := to_regclass(home || '.idempotency_keys');
   principals regclass := to_regclass(home || '.principals');
   own_principals regclass;
-  stranger record;
 BEGIN
   -- Citus commits in two phases only if it manages each table that the transaction has written. So
   -- the table of keys must be distributed, or a key and its write might not commit together. The
@@ -358,32 +1036,11 @@ BEGIN
           'a retry can write a second time.', keys),
         HINT = 'Run: '
           || CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency') THEN ''
-            ELSE 'migrations/migrate extension CONNINFO, as a superuser (if another role owns the '
-              'tables, read docs/upgrading.md#security-notice first). Then: ' END
+            ELSE 'migrations/migrate extension CONNINFO, as a superuser. Then: ' END
           || 'migrations/migrate up CONNINFO migrations/citus. The folder migrations is in the '
           'sources of pg_idempotency, and in /usr/share/idempotency with idempotency-tools.';
     END IF;
   END IF;
-
-  -- Some of our functions run as the table's owner, and find the table by its schema's name. We
-  -- only warn, because the application may depend on who owns what. The hint's GRANT gives back all
-  -- privileges that the schema's owner had.
-  FOR stranger IN
-    SELECT holder::regrole AS name, nspowner::regrole AS grantee, relowner::regrole AS superuser
-    FROM pg_class AS c
-    JOIN pg_roles AS r ON r.oid = relowner AND rolsuper
-    JOIN pg_namespace AS n ON n.oid = relnamespace
-    JOIN pg_database ON datname = current_database()
-    CROSS JOIN coalesce(nullif(nspowner, 'pg_database_owner'::regrole), datdba) AS holder
-    WHERE c.oid = keys AND NOT pg_has_role(holder, relowner, 'MEMBER')
-  LOOP
-    RAISE WARNING 'the role % could get its own code run by a superuser', stranger.name
-      USING DETAIL = format('It owns the schema %s, and a superuser owns our tables in it. '
-        'See docs/upgrading.md#security-notice.', home),
-      HINT = format('As a superuser, run: ALTER SCHEMA %1$s OWNER TO %2$s; '
-        'GRANT ALL ON SCHEMA %1$s TO %3$s WITH GRANT OPTION;',
-        home, stranger.superuser, stranger.grantee);
-  END LOOP;
 
   EXECUTE format('SELECT %s.idempotency_own_principals()', home) INTO own_principals;
 
@@ -391,7 +1048,9 @@ BEGIN
   -- made_by_pg_idempotency that would prove it. Both are missing if a table that did not have the
   -- constraint yet was restored from a dump without comments.
   IF own_principals IS NULL
-    AND NOT has_table_privilege(to_regrole('idempotency_app'), principals, 'INSERT')
+    AND NOT EXISTS (
+      SELECT FROM pg_class, aclexplode(relacl)
+      WHERE oid = principals AND privilege_type = 'INSERT' AND grantee <> relowner)
     AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = keys AND confrelid = principals)
     AND NOT EXISTS (
       SELECT FROM pg_attribute
@@ -402,62 +1061,11 @@ BEGIN
       HINT = format('If it has, run: ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency '
         'CHECK (true) NOT VALID;', principals);
   END IF;
-
-  -- Default privileges can open our tables to other roles. We only warn, because services may
-  -- depend on such privileges.
-  FOR stranger IN
-    SELECT coalesce(nullif(held.grantee, 0)::regrole::text, 'PUBLIC') AS name,
-      string_agg(DISTINCT c.oid::regclass::text, ', ') AS tables
-    FROM pg_class AS c
-    CROSS JOIN aclexplode(c.relacl) AS held
-    JOIN pg_default_acl AS d ON d.defaclobjtype = 'r' AND d.defaclnamespace IN (0, home)
-    JOIN aclexplode(d.defaclacl) AS given USING (grantee, privilege_type)
-    WHERE c.relnamespace = home
-    AND (coalesce(pg_partition_root(c.oid), c.oid) = keys
-      OR c.relname = 'idempotency_settings' AND privilege_type <> 'SELECT'
-      OR c.oid = own_principals)
-    AND NOT c.relrowsecurity
-    AND held.grantee <> c.relowner
-    AND NOT EXISTS (
-      SELECT FROM pg_roles
-      WHERE rolname IN ('idempotency_app', 'idempotency_worker')
-      AND pg_has_role(nullif(held.grantee, 0), oid, 'MEMBER'))
-    GROUP BY held.grantee
-  LOOP
-    RAISE WARNING 'default privileges give % access to %', stranger.name, stranger.tables
-      USING DETAIL = 'These tables hold the stored responses, and decide whether a retry runs.',
-      HINT = format('If it is the role of your service, grant it idempotency_app. '
-        'If it makes backups, first see docs/production.md#backups. '
-        'Otherwise run: REVOKE ALL ON %s FROM %s;', stranger.tables, stranger.name);
-  END LOOP;
-
-  -- Also warn if default privileges let other roles execute the cleanup. That privilege is enough
-  -- to delete keys, because the cleanup runs with the privileges of the table's owner.
-  FOR stranger IN
-    SELECT grantee::regrole AS name,
-      string_agg(DISTINCT p.oid::regprocedure::text, ', ') AS routines
-    FROM pg_proc AS p
-    CROSS JOIN aclexplode(p.proacl) AS held
-    JOIN pg_default_acl AS d ON d.defaclobjtype = 'f' AND d.defaclnamespace IN (0, home)
-    JOIN aclexplode(d.defaclacl) AS given USING (grantee)
-    WHERE p.pronamespace = home
-    AND p.proname IN ('idempotency_cleanup', 'idempotency_delete_expired')
-    AND grantee NOT IN (0, p.proowner)
-    AND pg_has_role(nullif(grantee, 0), to_regrole('idempotency_worker'), 'MEMBER') IS NOT TRUE
-    GROUP BY grantee
-  LOOP
-    RAISE WARNING 'default privileges let % call %', stranger.name, stranger.routines
-      USING DETAIL = 'The cleanup deletes expired keys with the privileges of the table''s owner.',
-      HINT = format('If that role runs the cleanup, grant it idempotency_worker. '
-        'Otherwise run: REVOKE ALL ON ROUTINE %s FROM %s;', stranger.routines, stranger.name);
-  END LOOP;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_warnings(regnamespace) IS
-'Internal: warns if Citus needs its migration, if another role owns the schema of a superuser''s '
-'tables, if new users cannot be added, or if default privileges have opened the tables or the '
-'cleanup to other roles.';
+'Internal: warns if Citus needs its migration, or if new users cannot be added.';
 -- idempotency_install(), which runs the steps in the other files of this folder.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install()
@@ -469,11 +1077,6 @@ DECLARE
   extension_home regnamespace := (
     SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency');
   home regnamespace := coalesce(extension_home, to_regnamespace('@extschema@'));
-  missing_grants text := format('SELECT ARRAY(SELECT %s.idempotency_install_grants($1))', home);
-  hint text := 'Let the owner of that object run this GRANT, and then install again.';
-  wanted text[];
-  refused text[];
-  missing text;
 BEGIN
   PERFORM pg_advisory_xact_lock(7236844159040310118); -- concurrent installations run one at a time
 
@@ -482,42 +1085,23 @@ BEGIN
       MESSAGE = 'table idempotency_keys is missing',
       DETAIL = 'A trigger of the SQL-only installation is gone with it.',
       HINT = 'Run migrations/migrate up, or schema.sql again.';
+  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+    -- With a foreign key to a reference table, Citus may use only one connection per worker.
+    SET LOCAL citus.multi_shard_modify_mode = 'sequential';
   END IF;
   RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_tables($1)', home) USING home;
-  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_roles()', home);
-
-  EXECUTE missing_grants INTO wanted USING home;
-  FOREACH missing IN ARRAY wanted LOOP
-    BEGIN
-      EXECUTE 'GRANT ' || missing;
-    EXCEPTION WHEN insufficient_privilege THEN
-      NULL;
-        -- A GRANT that is not allowed can raise this error or only warn. So we ignore the error,
-        -- and check below whether the privilege is still missing.
-    END;
-  END LOOP;
-
-  EXECUTE missing_grants INTO refused USING home;
-  FOREACH missing IN ARRAY wanted LOOP
-    IF missing <> ALL (refused) THEN
-      RETURN NEXT 'granted ' || missing;
-    ELSIF missing LIKE 'USAGE %' OR missing LIKE '% in place of PUBLIC' THEN
-      -- These are only warnings, because a service may work without them, and its update must not
-      -- fail. A service that owns the tables needs no USAGE, and none calls every routine.
-      RAISE WARNING 'you may not grant %', missing USING HINT = hint;
-    ELSE
-      RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;
-    END IF;
-  END LOOP;
-
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_settings($1)', home) USING home;
+  -- This can take long, so it comes before the locks that stop requests.
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_cases($1)', home) USING home;
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_access($1)', home) USING home;
   EXECUTE format('SELECT %s.idempotency_install_warnings($1)', home) USING home;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install() IS
-'Creates the tables in the functions'' schema, and the roles `idempotency_app` and '
-'`idempotency_worker` with their privileges. You can run it again, because it adds only what is '
-'missing. Returns a row per change. Example: SELECT idempotency_install();';
+'Creates the tables in the functions'' schema. If a superuser owns them, it gives them to the role '
+'`idempotency_owner`. You can run it again, for example after a restore, because it adds only what '
+'is missing. Returns a row per change. Example: SELECT idempotency_install();';
 -- The start of the SQL-only installation. It creates the tables before the functions, because it
 -- puts a trigger on the table of keys.
 SELECT @extschema@.idempotency_install_tables('@extschema@'::regnamespace);
@@ -3546,57 +4130,6 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_form_key(jsonb) IS
 'Internal: the values of the hidden field of a form as one key.';
 
--- This domain keeps roles other than idempotency_app from using idempotency_add_own_principal, even
--- if default privileges or a restore let every role execute it. That function runs as its owner, so
--- it cannot see who calls it. But the CHECK of its argument's domain runs as the caller.
-CREATE DOMAIN @extschema@.idempotency_id_from_app AS uuid
-CONSTRAINT caller_is_idempotency_app
-CHECK (pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE') IS TRUE);
-
--- Adds a principal, but only if the table "principals" is the one that we created. The caller has
--- checked that too, but a SECURITY DEFINER function cannot trust its caller. Nor can it use
--- idempotency_own_principals for the check, because the schema's owner could replace that function.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_add_own_principal(id @extschema@.idempotency_id_from_app)
-RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER
-SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-  principals regclass := to_regclass('@extschema@.principals');
-BEGIN
-  PERFORM FROM pg_class
-  WHERE oid = principals AND pg_get_userbyid(relowner) = CURRENT_USER
-  AND (
-    EXISTS (
-      SELECT FROM pg_constraint
-      WHERE conrelid = principals AND conname = 'made_by_pg_idempotency')
-    OR obj_description(principals, 'pg_class') LIKE 'Who sends requests; idempotency keys %')
-  AND NOT EXISTS (
-    SELECT FROM pg_attribute
-    WHERE attrelid = principals AND attnum > 1 AND NOT attisdropped);
-  IF NOT FOUND THEN
-    RAISE WARNING 'could not add the principal of a request' USING
-      DETAIL = 'The table principals and the functions of pg_idempotency have different owners.',
-      HINT = 'Give principals and idempotency_keys to the same role, which is not a superuser. '
-        'Then run migrations/migrate up as the owner of the functions, who must be a member of '
-        'that role.';
-    RETURN false;
-  END IF;
-  EXECUTE format('INSERT INTO %s (id) VALUES ($1) ON CONFLICT DO NOTHING', principals)
-  USING id::uuid;
-  RETURN true;
-EXCEPTION WHEN insufficient_privilege OR integrity_constraint_violation THEN
-  RAISE WARNING 'could not add the principal of a request' USING
-    DETAIL = SQLERRM || '.',
-    HINT = 'Insert it before the request.';
-  RETURN false;
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_add_own_principal(
-  @extschema@.idempotency_id_from_app) IS
-'Internal: inserts a principal into our own table, with the privileges of its owner.';
-
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(
   principal uuid, id uuid, action text, fingerprint bytea, ttl interval, attempt uuid,
   OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
@@ -3640,12 +4173,7 @@ BEGIN
   ELSIF claim.outcome = 'unknown_principal'
     AND request -> 'create_principal' IS DISTINCT FROM 'false'
   THEN
-    IF @extschema@.idempotency_adds_as_owner() THEN
-      is_added := @extschema@.idempotency_add_own_principal(
-        principal::@extschema@.idempotency_id_from_app);
-    ELSE
-      is_added := @extschema@.idempotency_add_principal(principal);
-    END IF;
+    is_added := @extschema@.idempotency_add_principal(principal);
     IF is_added THEN
       RETURN ('commit_and_again', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
     END IF;
@@ -4848,6 +5376,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals() IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
+-- A role can have access to the keys and lack INSERT on our principals: the specification grants no
+-- more, and nor does a dump of 1.x. The extension then adds the row as the owner of that table.
+--
 -- The body is standard SQL (RETURN) and not a string, so PostgreSQL resolves the functions in it
 -- once, at creation. So its call of idempotency_own_principals still works after our schema is
 -- renamed.
@@ -4856,13 +5387,17 @@ RETURNS boolean
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 RETURN (
-  pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE')
-  AND NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
+  NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
+  AND EXISTS (
+    SELECT FROM pg_catalog.pg_extension
+    JOIN pg_catalog.pg_class AS keys ON relnamespace = extnamespace
+    WHERE extname = 'pg_idempotency' AND relname = 'idempotency_keys'
+    AND pg_catalog.has_table_privilege(keys.oid, 'INSERT'))
 ) IS TRUE;
 
 COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner() IS
 'Internal: whether idempotency_open adds a principal with the privileges of the owner of that '
-'table, as it does for idempotency_app in our own table.';
+'table.';
 -- Handles rows of idempotency_keys that are not simply the response to one request. Such a row has
 -- a label before its action, because the table cannot get another column:
 --
@@ -7121,47 +7656,43 @@ COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets(integer) IS
 'and at most 1,000. Above 64 MB, it searches only random pages of the table and the keys that '
 'expire last. The last row has no action, and says how many it has read. Its caller needs no '
 'privilege on the table. Example: SELECT action, reason FROM idempotency_stored_secrets();';
--- Says who may call each routine, in both installations. It leaves alone the routines whose oids
--- are in the setting idempotency_migrate.keep_privileges.
+-- The privileges of the routines and the view that this script has created, in both installations.
+-- It leaves alone the objects whose oids are in the setting idempotency_migrate.keep_privileges.
 --
--- idempotency_install grants the restricted routines to our roles. Every role may call the others.
--- Most of those run with their caller's privileges, so the caller still needs access to our tables.
--- The few that run as the owner ask for something else: idempotency_mark, for example, needs the id
--- of the attempt, because a handler can change its role. The GRANT is explicit because default
--- privileges may withhold EXECUTE from PUBLIC.
+-- Default privileges may grant EXECUTE to other roles, or withhold it from PUBLIC. We undo both.
 DO $$
 DECLARE
-  restricted name[] := '{
-    idempotency_add_own_principal,
-    idempotency_begin,
-    idempotency_begin_request,
-    idempotency_cleanup,
-    idempotency_complete,
-    idempotency_delete_expired,
-    idempotency_end_request,
-    idempotency_fingerprint,
-    idempotency_key,
-    idempotency_lookup,
-    idempotency_open_cases,
-    idempotency_resolve,
-    idempotency_save_final,
-    idempotency_schedule_cleanup,
-    idempotency_stats,
-    idempotency_stored_secrets}';
-  routine record;
+  old oid[] := current_setting('idempotency_migrate.keep_privileges');
+  new record;
+  role text;
 BEGIN
-  FOR routine IN
-    SELECT oid::regprocedure AS signature, proname = ANY (restricted) AS is_restricted
+  FOR new IN
+    SELECT 'ROUTINE ' || oid::regprocedure AS object, proowner AS owner,
+      coalesce(proacl, acldefault('f', proowner)) AS acl,
+      ARRAY(SELECT purpose FROM @extschema@.idempotency_install_purposes() WHERE name = proname)
+        AS purposes
     FROM pg_proc
-    WHERE pronamespace = '@extschema@'::regnamespace
-    AND starts_with(proname, 'idempotency_')
-    AND oid <> ALL (current_setting('idempotency_migrate.keep_privileges')::oid[])
+    WHERE pronamespace = '@extschema@'::regnamespace AND starts_with(proname, 'idempotency_')
+    AND oid <> ALL (old)
+    UNION ALL
+    SELECT 'TABLE ' || oid::regclass, relowner, relacl, '{worker}'
+    FROM pg_class
+    WHERE oid = '@extschema@.idempotency_waiting'::regclass AND oid <> ALL (old)
   LOOP
-    IF routine.is_restricted THEN
-      EXECUTE format('REVOKE ALL ON ROUTINE %s FROM PUBLIC', routine.signature);
-    ELSE
-      EXECUTE format('GRANT EXECUTE ON ROUTINE %s TO PUBLIC', routine.signature);
+    IF new.purposes = '{}' THEN
+      EXECUTE format('GRANT EXECUTE ON %s TO PUBLIC', new.object);
+      CONTINUE;
     END IF;
+    FOR role IN
+      SELECT DISTINCT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC')
+      FROM aclexplode(new.acl)
+      WHERE grantee <> new.owner
+    LOOP
+      EXECUTE format('REVOKE ALL ON %s FROM %s', new.object, role);
+    END LOOP;
+    EXECUTE format('GRANT %s ON %s TO pg_database_owner%s',
+      CASE WHEN starts_with(new.object, 'TABLE') THEN 'SELECT' ELSE 'EXECUTE' END, new.object,
+      CASE WHEN 'monitor' = ANY (new.purposes) THEN ', pg_monitor' END);
   END LOOP;
 END
 $$;
@@ -7290,7 +7821,7 @@ BEGIN
     set_config('idempotency_migrate.lost', lost::text, true);
 END
 $$;
--- Creates the schema of a new installation, and notes that in idempotency_migrate.made_schema.
+-- Creates the schema of a new installation.
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -7301,8 +7832,6 @@ BEGIN
     RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
       HINT = 'Choose a name without quotes, dollar signs and backslashes.';
   END IF;
-  PERFORM set_config(
-    'idempotency_migrate.made_schema', (to_regnamespace(home) IS NULL)::text, true);
   -- IF NOT EXISTS would need the privilege to create the schema even if the schema exists.
   IF to_regnamespace(home) IS NULL THEN
     EXECUTE format('CREATE SCHEMA %s', home);
@@ -7317,9 +7846,9 @@ $$;
 --             output: the kind that this database will have
 --   switch    input: whether an existing installation of the other kind changes to the wanted kind
 --   version   input: the version of the functions that this SQL brings
---   renew     optional input: whether the SQL-only installation gets the privileges of a new one
 --   portable  input: the SQL of the SQL-only installation
 --   build     output: a hash of that SQL, and the schema, which tell one build from another
+--   renew     output: whether a restore without privileges has opened the functions to PUBLIC
 --   replace   output: whether to replace the functions
 DO $$
 DECLARE
@@ -7336,8 +7865,11 @@ DECLARE
     SELECT conname
     FROM pg_constraint
     WHERE contypid = to_regtype(home || '.idempotency_installed_version'));
-  owner regrole := (
-    SELECT typowner FROM pg_type WHERE oid = to_regtype(home || '.idempotency_begin_result'));
+  list regprocedure := to_regprocedure(home || '.idempotency_objects()');
+  renew boolean := installed = 'portable' AND EXISTS (
+    SELECT FROM pg_proc
+    WHERE oid = to_regprocedure(home || '.idempotency_cleanup(integer)') AND proacl IS NULL);
+  stranger regrole;
   is_current boolean;
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
@@ -7376,13 +7908,21 @@ BEGIN
         'with idempotency-tools.';
   END IF;
 
-  -- We only warn, because deployments that trust the owner have always updated like this.
-  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean
-    AND (SELECT NOT bool_or(pg_has_role(owner, oid, 'MEMBER')) FROM pg_roles WHERE rolsuper)
-  THEN
-    RAISE WARNING 'the role % could get its own code run by a superuser', owner USING
-      DETAIL = 'It owns the SQL-only installation, whose functions this update calls.',
-      HINT = format('Connect as %s for future updates.', owner);
+  -- An update calls the functions that it finds, and the owner of the schema can replace any of them.
+  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean THEN
+    SELECT owner INTO stranger
+    FROM json_to_recordset(current_setting('idempotency_migrate.before')::json)
+      AS before (oid oid, owner oid, is_ours boolean)
+    LEFT JOIN pg_proc AS p USING (oid)
+    WHERE (is_ours OR oid = list)
+    AND (prosecdef AND owner = to_regrole('idempotency_owner')) IS NOT TRUE
+    AND (SELECT NOT bool_or(pg_has_role(owner, r.oid, 'MEMBER')) FROM pg_roles AS r WHERE rolsuper);
+  END IF;
+  IF stranger IS NOT NULL THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('the installation in the schema %s belongs to the role %s', home, stranger),
+      DETAIL = 'An update by a superuser would run code that this owner can replace.',
+      HINT = format('Connect as %s.', stranger);
   END IF;
 
   IF installed <> wanted THEN
@@ -7396,8 +7936,8 @@ BEGIN
     RAISE NOTICE 'the functions have version %, which is newer, so they stay', installed_version;
     is_current := true;
   ELSE
-    is_current := NOT current_setting('idempotency_migrate.lost')::boolean
-      AND current_setting('idempotency_migrate.renew', true) IS DISTINCT FROM 'true'
+    is_current := list IS NOT NULL AND NOT current_setting('idempotency_migrate.lost')::boolean
+      AND NOT renew
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM build
@@ -7415,39 +7955,55 @@ BEGIN
 
   PERFORM set_config('idempotency_migrate.wanted', wanted, true),
     set_config('idempotency_migrate.build', build, true),
+    set_config('idempotency_migrate.renew', renew::text, true),
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;
--- Locks the table of keys, if the functions have to be replaced. Requests wait from here on. A
--- request may have begun with the old functions before it waits. If we switch between the extension
--- and the SQL-only installation, such a request fails, and has to run again.
+-- Chooses the tables that install/lock.sql locks before the functions are replaced. A request may
+-- have begun with the old functions before it waits. If we switch between the extension and the
+-- SQL-only installation, such a request fails, and has to run again.
 --
--- While a statement waits for this lock, all new requests queue up behind it, and during a dump
--- that could last for hours. So we try to lock with a short timeout, and try again when the
--- transactions that were in the way have ended. The caller's lock_timeout limits all tries
--- together.
+-- A superuser's tables will get another owner, and the settings may change. We lock those tables
+-- now too, because later a request could hold one of them while it waits for the keys.
 DO $$
+BEGIN
+  PERFORM set_config('idempotency_migrate.tables', ARRAY(
+    SELECT c.oid
+    FROM pg_class AS c
+    JOIN pg_roles AS owner ON owner.oid = relowner
+    WHERE current_setting('idempotency_migrate.installed') <> 'none'
+    AND current_setting('idempotency_migrate.replace')::boolean
+    AND relnamespace = to_regnamespace(current_setting('idempotency_migrate.home'))
+    AND (relname = 'idempotency_keys'
+      OR relname = 'idempotency_settings' AND pg_has_role(relowner, 'USAGE')
+      OR rolsuper AND current_setting('is_superuser')::boolean
+        AND c.oid IN (SELECT conrelid FROM pg_constraint WHERE conname = 'made_by_pg_idempotency'))
+    ORDER BY relname)::text, true);
+END
+$$;
+DO
+$lock$
 DECLARE
-  keys regclass := to_regclass(current_setting('idempotency_migrate.home') || '.idempotency_keys');
+  tables regclass[] := current_setting('idempotency_migrate.tables');
   own_timeout text := current_setting('lock_timeout');
   deadline timestamptz := coalesce(
     clock_timestamp() + nullif(own_timeout, '0')::interval, 'infinity');
   patience interval := '500 milliseconds';
+  wait interval;
+  wanted regclass;
   holders text[];
 BEGIN
-  IF keys IS NULL
-    OR current_setting('idempotency_migrate.installed') = 'none'
-    OR NOT current_setting('idempotency_migrate.replace')::boolean
-  THEN
-    RETURN;
-  END IF;
-
   LOOP
     BEGIN
-      PERFORM set_config('lock_timeout', greatest(1, ceil(1000 * extract(
-        epoch FROM least(deadline, clock_timestamp() + patience) - clock_timestamp())))::text,
-        true);
-      EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', keys);
+      wait := patience;
+      FOREACH wanted IN ARRAY tables LOOP
+        PERFORM set_config('lock_timeout', greatest(1, ceil(1000 * extract(
+          epoch FROM least(deadline, clock_timestamp() + wait) - clock_timestamp())))::text, true);
+        EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', wanted);
+        -- A request may hold the next table while it waits for this one. We give up long before
+        -- PostgreSQL would end that request as a deadlock.
+        wait := '20 milliseconds';
+      END LOOP;
       PERFORM set_config('lock_timeout', own_timeout, true);
       RETURN;
     EXCEPTION WHEN lock_not_available THEN
@@ -7460,7 +8016,7 @@ BEGIN
       SELECT virtualtransaction
       FROM pg_locks
       JOIN pg_database AS d ON d.oid = database
-      WHERE datname = current_database() AND relation = keys
+      WHERE datname = current_database() AND relation = wanted
       AND pid IS DISTINCT FROM pg_backend_pid());
     -- Sleep until the transactions that hold the table have ended. Do not wait for a transaction
     -- that itself waits for a lock, because we may hold that lock. PostgreSQL cannot detect that
@@ -7473,12 +8029,13 @@ BEGIN
     LOOP
       PERFORM pg_sleep(0.1);
     END LOOP;
-    -- Wait longer for the table lock next time. If slow requests overlap, the table is never free,
-    -- so a short wait would always fail.
+    -- Next time, begin with the table that was busy, and wait longer for it. If slow requests
+    -- overlap, the table is never free, so a short wait would always fail.
+    tables := wanted || array_remove(tables, wanted);
     patience := least(2 * patience, '1 minute');
   END LOOP;
 END
-$$;
+$lock$;
 -- Removes the functions of either installation. The keys and the settings stay. An update of the
 -- SQL-only installation removes only internal functions, whose arguments and results can differ in
 -- each version.
@@ -7491,9 +8048,9 @@ DECLARE
   -- and does not drop them. Each name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
     complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
-    has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release, resolve,
-    save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes, version,
-    prolong_cases, release_case, remove_secrets, reopen_case, resolve_case,
+    grant, has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release,
+    resolve, save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes,
+    version, prolong_cases, release_case, remove_secrets, reopen_case, resolve_case,
     waiting, begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;
@@ -7606,8 +8163,8 @@ BEGIN
   END IF;
 END
 $$;
--- Creates or replaces the SQL-only installation, and gives its objects to the owner of the table
--- idempotency_keys. It also creates the function idempotency_objects, which lists those objects. It
+-- Creates or replaces the SQL-only installation, and gives its objects to an ordinary role that owns
+-- the keys. It also creates the function idempotency_objects, which lists those objects. It
 -- reads two settings with the prefix "idempotency_migrate.":
 --
 --   portable   the SQL of that installation
@@ -7648,11 +8205,11 @@ BEGIN
       HINT = 'Install in a schema of its own, which you choose with --schema.';
   END IF;
 
-  -- All of our routines get the privileges of a new installation, and keep_privileges.sql then
-  -- brings back the operator's changes. The application's routines are left alone.
-  EXECUTE format(
-    'SELECT set_config($3, ARRAY(SELECT oid FROM (%s) AS s)::text, true)', strangers)
-  USING home, before, 'idempotency_migrate.keep_privileges';
+  -- An object that stays keeps its privileges, unless a restore has lost them. One that we create
+  -- again gets those of a new installation, and keep_privileges.sql then brings back its old ones.
+  PERFORM set_config('idempotency_migrate.keep_privileges', ARRAY(
+    SELECT oid FROM json_to_recordset(before) AS before (oid oid, is_ours boolean)
+    WHERE NOT (is_ours AND current_setting('idempotency_migrate.renew')::boolean))::text, true);
 
   BEGIN
     -- This SQL turns notices off once it has created the tables.
@@ -7679,6 +8236,7 @@ BEGIN
   IF settings IS NULL THEN -- the table is new
     EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home)
     USING to_regclass(home || '.idempotency_settings');
+    EXECUTE format('GRANT SELECT ON %s.idempotency_settings TO PUBLIC', home);
   END IF;
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
     format('%s Installed build: %s',
@@ -7699,6 +8257,11 @@ BEGIN
   -- The cleanup runs with the privileges of its function's owner. So our objects have to belong to
   -- the owner of idempotency_keys, even if somebody else runs this update.
   SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
+  IF current_setting('is_superuser')::boolean
+    AND (SELECT rolsuper OR rolname = 'idempotency_owner' FROM pg_roles WHERE oid = owner)
+  THEN
+    RETURN; -- idempotency_install hands over only the functions that run as their owner
+  END IF;
   BEGIN
     FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP
       EXECUTE format('ALTER %s %s OWNER TO %s', made.kind, made.object, owner);
@@ -7719,17 +8282,14 @@ BEGIN
 END
 $$;
 -- Restores the privileges after the functions were replaced, so that each role can use what it
--- could use before, and no more. If we revoke a function from PUBLIC, we grant it to
--- idempotency_app and idempotency_worker, so that those roles keep it.
+-- could use before, and no more.
 DO $$
 DECLARE
-  ours regrole[] := array_remove(
-    ARRAY[to_regrole('idempotency_app'), to_regrole('idempotency_worker')], NULL);
   pair record;
   item record;
 BEGIN
   IF NOT current_setting('idempotency_migrate.replace')::boolean
-    OR current_setting('idempotency_migrate.renew', true) = 'true'
+    OR current_setting('idempotency_migrate.renew')::boolean
   THEN
     RETURN;
   END IF;
@@ -7747,7 +8307,7 @@ BEGIN
       (SELECT oid FROM pg_roles WHERE oid = old.owner AND rolsuper) AS old_superuser
     FROM (%s) AS new
     JOIN before AS old ON old.name = new.name AND old.is_ours AND old.acl IS NOT NULL
-    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before WHERE NOT is_ours)
+    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before)
     ORDER BY new.oid, old.signature = new.signature DESC
     $query$, current_setting('idempotency_migrate.catalog'))
     USING current_setting('idempotency_migrate.home'),
@@ -7755,16 +8315,12 @@ BEGIN
   LOOP
     FOR item IN
       SELECT grantee FROM aclexplode(pair.acl)
-      WHERE grantee <> pair.owner AND grantee <> ALL (ours::oid[])
+      WHERE grantee <> pair.owner
       EXCEPT
       SELECT grantee FROM aclexplode(pair.old_acl)
     LOOP
       EXECUTE format('REVOKE ALL ON %s FROM %s',
         pair.object, coalesce(nullif(item.grantee, 0)::regrole::text, 'PUBLIC'));
-      IF item.grantee = 0 AND ours <> '{}' THEN
-        EXECUTE format('GRANT %s ON %s TO %s',
-          pair.privilege, pair.object, array_to_string(ours, ', '));
-      END IF;
     END LOOP;
 
     FOR item IN
@@ -7813,7 +8369,7 @@ BEGIN
   END IF;
 END
 $$;
--- Adds the tables, roles and privileges that are missing. The setting idempotency_migrate.changes
+-- Adds the tables and privileges that are missing. The setting idempotency_migrate.changes
 -- gets a line for each addition, and for replaced functions, so that migrate can print them.
 DO $$
 DECLARE
@@ -7828,14 +8384,15 @@ BEGIN
         ELSE 'SQL-only installation'
       END;
   END IF;
+  EXECUTE format('SELECT %s.idempotency_install_new_routines($1, $2)', home)
+  USING home::regnamespace, ARRAY(
+    SELECT name
+    FROM json_to_recordset(current_setting('idempotency_migrate.before')::json)
+      AS before (name name, is_ours boolean)
+    WHERE is_ours AND NOT current_setting('idempotency_migrate.renew')::boolean);
   EXECUTE format('SELECT string_agg(change, $1) FROM %s.idempotency_install() AS change', home)
   INTO added
   USING E'\n';
-  -- A handler may switch to any role, which then calls idempotency_mark. This grant comes last, so
-  -- that our group roles have got their own, and keep working if somebody revokes this one.
-  IF current_setting('idempotency_migrate.made_schema')::boolean THEN
-    EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
-  END IF;
   PERFORM set_config('idempotency_migrate.changes', concat_ws(E'\n',
     replaced, nullif(current_setting('idempotency_migrate.changes', true), ''), added), true);
 END
@@ -7908,6 +8465,11 @@ BEGIN
     -- The table's owner may lack EXECUTE on the extension's functions, which is not a fault.
     WHEN insufficient_privilege THEN
       NULL;
+    -- Citus refuses a claim until its migration has run, which idempotency_install has just said.
+    WHEN object_not_in_prerequisite_state THEN
+      IF to_regclass('pg_catalog.pg_dist_partition') IS NULL THEN
+        RAISE;
+      END IF;
   END;
 END
 $$;

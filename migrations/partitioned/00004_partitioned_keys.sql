@@ -1,7 +1,7 @@
 -- Opt-in: idempotency_keys partitioned by the time in its keys, so that expired keys go with a partition instead of row by row. The rows stay
--- where they are: the table becomes the first partition, for keys up to the end of tomorrow (UTC). Run it as the owner of the table. From then
--- on idempotency_cleanup adds partitions, so call it at least once a day. Policies, triggers, indexes and grants of your own must be created
--- again on the new table.
+-- where they are: the table becomes the first partition, for keys up to the end of tomorrow (UTC). Run it as the role that has installed. From
+-- then on idempotency_cleanup adds partitions, so call it at least once a day. The new table gets the grants and the policies of the old one.
+-- Triggers and indexes of your own must be created again.
 
 -- +goose Up
 -- +goose StatementBegin
@@ -9,6 +9,8 @@ DO $$
 BEGIN
   IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency') THEN
     RAISE feature_not_supported USING MESSAGE = 'only the extension maintains partitions', HINT = 'Run migrations/migrate extension first.';
+  ELSIF pg_catalog.to_regproc('idempotency_install_copy_access') IS NULL THEN
+    RAISE object_not_in_prerequisite_state USING MESSAGE = 'the extension pg_idempotency needs an update', HINT = 'Run migrations/migrate up first.';
   END IF;
 END
 $$;
@@ -55,18 +57,17 @@ CREATE TABLE idempotency_keys_default PARTITION OF idempotency_keys DEFAULT;
 DO $$
 DECLARE
   midnight timestamptz := (date_trunc('day', now() AT TIME ZONE 'UTC') + interval '2 days') AT TIME ZONE 'UTC';
-  until    uuid        := rpad(lpad(to_hex((extract(epoch FROM midnight) * 1000)::bigint), 12, '0'), 32, '0');
+  until    uuid        := rpad(lpad(to_hex((extract(epoch FROM midnight) * 1000::numeric)::bigint), 12, '0'), 32, '0');
 BEGIN
   WITH moved AS (DELETE FROM idempotency_keys_first WHERE key >= until RETURNING *)
   INSERT INTO idempotency_keys_default SELECT * FROM moved;
-  EXECUTE format('ALTER TABLE idempotency_keys ATTACH PARTITION idempotency_keys_first FOR VALUES FROM (MINVALUE) TO (%L)', until);
+  EXECUTE pg_catalog.format('ALTER TABLE idempotency_keys ATTACH PARTITION idempotency_keys_first FOR VALUES FROM (MINVALUE) TO (%L)', until);
 END
 $$;
 -- +goose StatementEnd
 
-REVOKE ALL ON idempotency_keys_first FROM idempotency_app, idempotency_worker;
-GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_keys TO idempotency_app;
-GRANT SELECT ON idempotency_keys TO idempotency_worker;
+SELECT idempotency_install_copy_access('idempotency_keys_first'::regclass, 'idempotency_keys'::regclass);
+SELECT idempotency_install();
 
 -- +goose Down
 ALTER TABLE idempotency_keys RENAME TO idempotency_keys_partitioned;
@@ -88,11 +89,9 @@ CREATE TABLE idempotency_keys (
 );
 
 INSERT INTO idempotency_keys SELECT * FROM idempotency_keys_partitioned;
+SELECT idempotency_install_copy_access('idempotency_keys_partitioned'::regclass, 'idempotency_keys'::regclass);
 DROP TABLE idempotency_keys_partitioned;
 
 CREATE INDEX ON idempotency_keys (expires_at);
 
 COMMENT ON TABLE idempotency_keys IS 'Idempotency keys with the final response to each request. Written by the functions of pg_idempotency.';
-
-GRANT SELECT, INSERT, UPDATE, DELETE ON idempotency_keys TO idempotency_app;
-GRANT SELECT ON idempotency_keys TO idempotency_worker;

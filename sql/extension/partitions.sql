@@ -46,7 +46,8 @@ DECLARE
   default_partition regclass := (
     SELECT nullif(partdefid, 0) FROM pg_partitioned_table WHERE partrelid = keys);
   new_partition regclass;
-  given record;
+  home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
+  align_access text := format('SELECT %s.idempotency_install_partition_access($1)', home);
   name text := keys || to_char(to_timestamp(starts / 1000) AT TIME ZONE 'UTC', '_YYYYMMDDHH24MISS');
   found_keys boolean;
   open_cases bigint;
@@ -55,6 +56,10 @@ DECLARE
 BEGIN
   added := 0;
   emptied := 0;
+  -- Once per cleanup, because a privilege of the table may have been granted or revoked since.
+  IF previous = '00000000-0000-0000-0000-000000000000' THEN
+    EXECUTE align_access USING keys;
+  END IF;
   SELECT oid, nullif(left(split_part(bound, 'FROM (''', 2), 36), ''), ends
   INTO partition, begins, reached
   FROM pg_inherits
@@ -95,32 +100,19 @@ BEGIN
       name, keys);
     new_partition := name;
 
-    -- Default privileges may open the new partition to a role that cannot read idempotency_keys.
-    -- That role could then read responses, so we revoke its privileges. A role that can read
-    -- idempotency_keys keeps its privileges on the partition, because pg_dump needs to read there.
-    FOR given IN
-      SELECT privilege_type, coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') AS role
-      FROM pg_class, aclexplode(relacl)
-      WHERE oid = new_partition AND grantee <> relowner
-      AND (NOT has_table_privilege(grantee, keys, privilege_type)
-        OR (SELECT relrowsecurity FROM pg_class WHERE oid = keys)
-          AND grantee NOT IN (SELECT oid FROM pg_roles WHERE rolbypassrls))
-    LOOP
-      EXECUTE format('REVOKE %s ON %s FROM %s', given.privilege_type, new_partition, given.role);
-    END LOOP;
+    EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home) USING new_partition;
 
     -- ATTACH locks the default partition. If requests use the default partition without a pause,
     -- the cleanup's short lock_timeout always runs out. So we wait longer if the new partition is
     -- for the present or the next interval.
     IF starts <= moment + length THEN
-      EXECUTE format('SELECT %s.idempotency_setting(''wait_timeout''::text)',
-        (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-      INTO wait_timeout;
+      EXECUTE format('SELECT %s.idempotency_setting(''wait_timeout''::text)', home) INTO wait_timeout;
       PERFORM set_config('lock_timeout',
         ceil(1000 * extract(epoch FROM least('1 second', wait_timeout / 2)))::text, true);
     END IF;
     EXECUTE format('ALTER TABLE %s ATTACH PARTITION %s FOR VALUES FROM (%L) TO (%L)',
       keys, new_partition, new_from, new_to);
+    EXECUTE align_access USING keys;
     added := 1;
     reached := new_to;
   ELSIF reached <= present AND pg_relation_size(partition) > 0 THEN

@@ -9,4 +9,14 @@ SET LOCAL search_path = pg_catalog, pg_temp;
 -- operator's own. PostgreSQL would also take the operator's grants for those of the extension, so
 -- pg_dump would leave them out.
 SELECT set_config('idempotency_migrate.keep_privileges', ARRAY(
-  SELECT oid FROM pg_proc WHERE starts_with(proname, 'idempotency_'))::text, true);
+  SELECT oid FROM pg_proc WHERE starts_with(proname, 'idempotency_')
+  UNION ALL
+  SELECT oid FROM pg_class WHERE relname = 'idempotency_waiting')::text, true);
+
+-- The names of the routines that the extension has had so far. A new installation has none.
+SELECT set_config('idempotency_migrate.known', ARRAY(
+  SELECT proname
+  FROM pg_extension AS e
+  JOIN pg_depend ON (refclassid, refobjid, deptype) = (e.tableoid, e.oid, 'e')
+  JOIN pg_proc AS p ON (p.tableoid, p.oid) = (classid, objid)
+  WHERE extname = 'pg_idempotency')::text, true);

@@ -2,7 +2,8 @@
 -- the extension, because an application may have a function with such a name.
 DO $$
 DECLARE
-  retired name[] := '{idempotency_end_lost_attempt}';
+  retired name[] := '{
+    idempotency_end_lost_attempt, idempotency_install_grants, idempotency_install_roles}';
   routine regprocedure;
 BEGIN
   FOR routine IN

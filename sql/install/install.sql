@@ -9,11 +9,6 @@ DECLARE
   extension_home regnamespace := (
     SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency');
   home regnamespace := coalesce(extension_home, to_regnamespace('@extschema@'));
-  missing_grants text := format('SELECT ARRAY(SELECT %s.idempotency_install_grants($1))', home);
-  hint text := 'Let the owner of that object run this GRANT, and then install again.';
-  wanted text[];
-  refused text[];
-  missing text;
 BEGIN
   PERFORM pg_advisory_xact_lock(7236844159040310118); -- concurrent installations run one at a time
 
@@ -22,39 +17,20 @@ BEGIN
       MESSAGE = 'table idempotency_keys is missing',
       DETAIL = 'A trigger of the SQL-only installation is gone with it.',
       HINT = 'Run migrations/migrate up, or schema.sql again.';
+  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+    -- With a foreign key to a reference table, Citus may use only one connection per worker.
+    SET LOCAL citus.multi_shard_modify_mode = 'sequential';
   END IF;
   RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_tables($1)', home) USING home;
-  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_roles()', home);
-
-  EXECUTE missing_grants INTO wanted USING home;
-  FOREACH missing IN ARRAY wanted LOOP
-    BEGIN
-      EXECUTE 'GRANT ' || missing;
-    EXCEPTION WHEN insufficient_privilege THEN
-      NULL;
-        -- A GRANT that is not allowed can raise this error or only warn. So we ignore the error,
-        -- and check below whether the privilege is still missing.
-    END;
-  END LOOP;
-
-  EXECUTE missing_grants INTO refused USING home;
-  FOREACH missing IN ARRAY wanted LOOP
-    IF missing <> ALL (refused) THEN
-      RETURN NEXT 'granted ' || missing;
-    ELSIF missing LIKE 'USAGE %' OR missing LIKE '% in place of PUBLIC' THEN
-      -- These are only warnings, because a service may work without them, and its update must not
-      -- fail. A service that owns the tables needs no USAGE, and none calls every routine.
-      RAISE WARNING 'you may not grant %', missing USING HINT = hint;
-    ELSE
-      RAISE insufficient_privilege USING MESSAGE = 'you may not grant ' || missing, HINT = hint;
-    END IF;
-  END LOOP;
-
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_settings($1)', home) USING home;
+  -- This can take long, so it comes before the locks that stop requests.
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_cases($1)', home) USING home;
+  RETURN QUERY EXECUTE format('SELECT %s.idempotency_install_access($1)', home) USING home;
   EXECUTE format('SELECT %s.idempotency_install_warnings($1)', home) USING home;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install() IS
-'Creates the tables in the functions'' schema, and the roles `idempotency_app` and '
-'`idempotency_worker` with their privileges. You can run it again, because it adds only what is '
-'missing. Returns a row per change. Example: SELECT idempotency_install();';
+'Creates the tables in the functions'' schema. If a superuser owns them, it gives them to the role '
+'`idempotency_owner`. You can run it again, for example after a restore, because it adds only what '
+'is missing. Returns a row per change. Example: SELECT idempotency_install();';

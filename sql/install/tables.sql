@@ -1,7 +1,7 @@
 -- Creates our tables. They are not members of the extension, so that dumps include their rows.
 
--- Default privileges may let another role add a trigger to a new table. The cleanup, for example,
--- would then run that role's code as the table's owner. A foreign key could stop the cleanup.
+-- Default privileges are meant for the application's tables. On ours, they would let an analyst read
+-- the responses, or let another role add a trigger.
 CREATE FUNCTION @extschema@.idempotency_install_revoke(new_table regclass)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -15,13 +15,13 @@ BEGIN
     FROM pg_class, aclexplode(relacl)
     WHERE oid = new_table AND grantee <> relowner
   LOOP
-    EXECUTE format('REVOKE TRIGGER, REFERENCES ON %s FROM %s', new_table, role);
+    EXECUTE format('REVOKE ALL ON %s FROM %s', new_table, role);
   END LOOP;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_revoke(regclass) IS
-'Internal: revokes TRIGGER and REFERENCES on a new table from all roles but its owner.';
+'Internal: revokes what default privileges have granted on a new table.';
 
 CREATE FUNCTION @extschema@.idempotency_install_tables(home regnamespace)
 RETURNS SETOF text
@@ -34,9 +34,8 @@ DECLARE
   add_constraint text := format(
     'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', principals);
   revoke_defaults text := format('SELECT %s.idempotency_install_revoke($1)', home);
-  database_owner regrole := (SELECT datdba FROM pg_database WHERE datname = current_database());
   create_keys text;
-  open_databases text;
+  readers text;
   missing text;
 BEGIN
   -- Migration 00001 marks the table principals as ours with a COMMENT ON TABLE. We add the
@@ -110,6 +109,9 @@ BEGIN
       USING DETAIL = 'The table of your application has no unique column id of the type uuid.',
       HINT = 'In a schema of its own, pg_idempotency has its own table of principals.';
   END;
+  SELECT string_agg(coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'), ', ') INTO readers
+  FROM pg_class, aclexplode(relacl)
+  WHERE oid = keys::regclass AND privilege_type = 'SELECT' AND grantee <> relowner;
   EXECUTE revoke_defaults USING keys::regclass;
   EXECUTE format('CREATE INDEX ON %s (expires_at)', keys);
   EXECUTE format('COMMENT ON TABLE %s IS %L', keys,
@@ -123,25 +125,11 @@ BEGIN
     NULL; -- this server is built without lz4
   END;
 
-  -- Our roles belong to the whole server. Only the operator knows which logins a database needs.
-  SELECT string_agg(quote_ident(datname), ', ' ORDER BY datname)
-    FILTER (WHERE has_database_privilege('public', oid, 'CONNECT')) INTO open_databases
-  FROM pg_database
-  WHERE datname = current_database()
-  OR oid IN (SELECT dbid FROM pg_shdepend WHERE refobjid = to_regrole('idempotency_app'))
-  HAVING count(*) > 1
-  AND EXISTS (SELECT FROM pg_auth_members WHERE roleid = to_regrole('idempotency_app'));
-  IF open_databases IS NOT NULL THEN
-    RAISE WARNING 'services of other databases can read the responses in: %', open_databases USING
-      DETAIL = 'Several databases have pg_idempotency, and every login may connect to these.',
-      HINT = 'Restrict CONNECT there: see docs/setup.md#install.';
-  END IF;
-
-  IF NOT has_table_privilege(database_owner, keys, 'SELECT') THEN
-    RAISE NOTICE 'the owner of the database cannot read the table %', keys USING
-      DETAIL = format('pg_dump now fails for the role %s.', database_owner),
-      HINT = format('If that role makes your backups, run: GRANT USAGE ON SCHEMA %1$s TO %4$s; '
-        'GRANT SELECT ON %2$s, %3$s TO %4$s;', home, principals, keys, database_owner);
+  IF readers IS NOT NULL THEN
+    RAISE WARNING 'default privileges do not let % read the stored responses', readers USING
+      DETAIL = 'pg_dump fails for a role that cannot read every table.',
+      HINT = format('If one of those roles makes your backups, run: GRANT SELECT ON %s, %s TO ROLE;',
+        principals, keys);
   END IF;
 END
 $$;

@@ -40,6 +40,11 @@ BEGIN
     -- The table's owner may lack EXECUTE on the extension's functions, which is not a fault.
     WHEN insufficient_privilege THEN
       NULL;
+    -- Citus refuses a claim until its migration has run, which idempotency_install has just said.
+    WHEN object_not_in_prerequisite_state THEN
+      IF to_regclass('pg_catalog.pg_dist_partition') IS NULL THEN
+        RAISE;
+      END IF;
   END;
 END
 $$;

@@ -1,4 +1,4 @@
--- Adds the tables, roles and privileges that are missing. The setting idempotency_migrate.changes
+-- Adds the tables and privileges that are missing. The setting idempotency_migrate.changes
 -- gets a line for each addition, and for replaced functions, so that migrate can print them.
 DO $$
 DECLARE
@@ -13,14 +13,15 @@ BEGIN
         ELSE 'SQL-only installation'
       END;
   END IF;
+  EXECUTE format('SELECT %s.idempotency_install_new_routines($1, $2)', home)
+  USING home::regnamespace, ARRAY(
+    SELECT name
+    FROM json_to_recordset(current_setting('idempotency_migrate.before')::json)
+      AS before (name name, is_ours boolean)
+    WHERE is_ours AND NOT current_setting('idempotency_migrate.renew')::boolean);
   EXECUTE format('SELECT string_agg(change, $1) FROM %s.idempotency_install() AS change', home)
   INTO added
   USING E'\n';
-  -- A handler may switch to any role, which then calls idempotency_mark. This grant comes last, so
-  -- that our group roles have got their own, and keep working if somebody revokes this one.
-  IF current_setting('idempotency_migrate.made_schema')::boolean THEN
-    EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
-  END IF;
   PERFORM set_config('idempotency_migrate.changes', concat_ws(E'\n',
     replaced, nullif(current_setting('idempotency_migrate.changes', true), ''), added), true);
 END

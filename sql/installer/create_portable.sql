@@ -1,5 +1,5 @@
--- Creates or replaces the SQL-only installation, and gives its objects to the owner of the table
--- idempotency_keys. It also creates the function idempotency_objects, which lists those objects. It
+-- Creates or replaces the SQL-only installation, and gives its objects to an ordinary role that owns
+-- the keys. It also creates the function idempotency_objects, which lists those objects. It
 -- reads two settings with the prefix "idempotency_migrate.":
 --
 --   portable   the SQL of that installation
@@ -40,11 +40,11 @@ BEGIN
       HINT = 'Install in a schema of its own, which you choose with --schema.';
   END IF;
 
-  -- All of our routines get the privileges of a new installation, and keep_privileges.sql then
-  -- brings back the operator's changes. The application's routines are left alone.
-  EXECUTE format(
-    'SELECT set_config($3, ARRAY(SELECT oid FROM (%s) AS s)::text, true)', strangers)
-  USING home, before, 'idempotency_migrate.keep_privileges';
+  -- An object that stays keeps its privileges, unless a restore has lost them. One that we create
+  -- again gets those of a new installation, and keep_privileges.sql then brings back its old ones.
+  PERFORM set_config('idempotency_migrate.keep_privileges', ARRAY(
+    SELECT oid FROM json_to_recordset(before) AS before (oid oid, is_ours boolean)
+    WHERE NOT (is_ours AND current_setting('idempotency_migrate.renew')::boolean))::text, true);
 
   BEGIN
     -- This SQL turns notices off once it has created the tables.
@@ -71,6 +71,7 @@ BEGIN
   IF settings IS NULL THEN -- the table is new
     EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home)
     USING to_regclass(home || '.idempotency_settings');
+    EXECUTE format('GRANT SELECT ON %s.idempotency_settings TO PUBLIC', home);
   END IF;
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
     format('%s Installed build: %s',
@@ -91,6 +92,11 @@ BEGIN
   -- The cleanup runs with the privileges of its function's owner. So our objects have to belong to
   -- the owner of idempotency_keys, even if somebody else runs this update.
   SELECT relowner INTO owner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys');
+  IF current_setting('is_superuser')::boolean
+    AND (SELECT rolsuper OR rolname = 'idempotency_owner' FROM pg_roles WHERE oid = owner)
+  THEN
+    RETURN; -- idempotency_install hands over only the functions that run as their owner
+  END IF;
   BEGIN
     FOR made IN EXECUTE our_objects || ' AND owner <> $3' USING home, before, owner LOOP
       EXECUTE format('ALTER %s %s OWNER TO %s', made.kind, made.object, owner);

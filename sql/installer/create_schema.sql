@@ -1,4 +1,4 @@
--- Creates the schema of a new installation, and notes that in idempotency_migrate.made_schema.
+-- Creates the schema of a new installation.
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
@@ -9,8 +9,6 @@ BEGIN
     RAISE invalid_name USING MESSAGE = format('pg_idempotency cannot use the schema %s', home),
       HINT = 'Choose a name without quotes, dollar signs and backslashes.';
   END IF;
-  PERFORM set_config(
-    'idempotency_migrate.made_schema', (to_regnamespace(home) IS NULL)::text, true);
   -- IF NOT EXISTS would need the privilege to create the schema even if the schema exists.
   IF to_regnamespace(home) IS NULL THEN
     EXECUTE format('CREATE SCHEMA %s', home);

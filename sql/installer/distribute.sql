@@ -21,8 +21,7 @@ BEGIN
       MESSAGE = 'Citus needs the extension pg_idempotency',
       DETAIL = 'Citus cannot distribute the keys of the SQL-only installation.',
       HINT = 'Install the files of the extension on every node. Then run as a superuser: '
-        'migrations/migrate extension CONNINFO, and this migration again. If another role owns the '
-        'tables, read docs/upgrading.md#security-notice first.';
+        'migrations/migrate extension CONNINFO, and this migration again.';
   END IF;
 
   SELECT confrelid, pg_get_constraintdef(oid) INTO principals, foreign_key

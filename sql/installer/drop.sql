@@ -10,9 +10,9 @@ DECLARE
   -- and does not drop them. Each name lacks its prefix idempotency_.
   released text[] := '{begin, begin_request, check_deferred, check_statement, cleanup, close,
     complete, configure, end_request, end_with_headers, erase, find_request, fingerprint,
-    has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release, resolve,
-    save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes, version,
-    prolong_cases, release_case, remove_secrets, reopen_case, resolve_case,
+    grant, has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release,
+    resolve, save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes,
+    version, prolong_cases, release_case, remove_secrets, reopen_case, resolve_case,
     waiting, begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;

@@ -1,15 +1,12 @@
 -- Restores the privileges after the functions were replaced, so that each role can use what it
--- could use before, and no more. If we revoke a function from PUBLIC, we grant it to
--- idempotency_app and idempotency_worker, so that those roles keep it.
+-- could use before, and no more.
 DO $$
 DECLARE
-  ours regrole[] := array_remove(
-    ARRAY[to_regrole('idempotency_app'), to_regrole('idempotency_worker')], NULL);
   pair record;
   item record;
 BEGIN
   IF NOT current_setting('idempotency_migrate.replace')::boolean
-    OR current_setting('idempotency_migrate.renew', true) = 'true'
+    OR current_setting('idempotency_migrate.renew')::boolean
   THEN
     RETURN;
   END IF;
@@ -27,7 +24,7 @@ BEGIN
       (SELECT oid FROM pg_roles WHERE oid = old.owner AND rolsuper) AS old_superuser
     FROM (%s) AS new
     JOIN before AS old ON old.name = new.name AND old.is_ours AND old.acl IS NOT NULL
-    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before WHERE NOT is_ours)
+    WHERE new.acl IS NOT NULL AND new.oid NOT IN (SELECT oid FROM before)
     ORDER BY new.oid, old.signature = new.signature DESC
     $query$, current_setting('idempotency_migrate.catalog'))
     USING current_setting('idempotency_migrate.home'),
@@ -35,16 +32,12 @@ BEGIN
   LOOP
     FOR item IN
       SELECT grantee FROM aclexplode(pair.acl)
-      WHERE grantee <> pair.owner AND grantee <> ALL (ours::oid[])
+      WHERE grantee <> pair.owner
       EXCEPT
       SELECT grantee FROM aclexplode(pair.old_acl)
     LOOP
       EXECUTE format('REVOKE ALL ON %s FROM %s',
         pair.object, coalesce(nullif(item.grantee, 0)::regrole::text, 'PUBLIC'));
-      IF item.grantee = 0 AND ours <> '{}' THEN
-        EXECUTE format('GRANT %s ON %s TO %s',
-          pair.privilege, pair.object, array_to_string(ours, ', '));
-      END IF;
     END LOOP;
 
     FOR item IN

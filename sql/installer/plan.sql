@@ -6,9 +6,9 @@
 --             output: the kind that this database will have
 --   switch    input: whether an existing installation of the other kind changes to the wanted kind
 --   version   input: the version of the functions that this SQL brings
---   renew     optional input: whether the SQL-only installation gets the privileges of a new one
 --   portable  input: the SQL of the SQL-only installation
 --   build     output: a hash of that SQL, and the schema, which tell one build from another
+--   renew     output: whether a restore without privileges has opened the functions to PUBLIC
 --   replace   output: whether to replace the functions
 DO $$
 DECLARE
@@ -25,8 +25,11 @@ DECLARE
     SELECT conname
     FROM pg_constraint
     WHERE contypid = to_regtype(home || '.idempotency_installed_version'));
-  owner regrole := (
-    SELECT typowner FROM pg_type WHERE oid = to_regtype(home || '.idempotency_begin_result'));
+  list regprocedure := to_regprocedure(home || '.idempotency_objects()');
+  renew boolean := installed = 'portable' AND EXISTS (
+    SELECT FROM pg_proc
+    WHERE oid = to_regprocedure(home || '.idempotency_cleanup(integer)') AND proacl IS NULL);
+  stranger regrole;
   is_current boolean;
 BEGIN
   IF installed <> 'none' AND NOT current_setting('idempotency_migrate.switch')::boolean THEN
@@ -65,13 +68,21 @@ BEGIN
         'with idempotency-tools.';
   END IF;
 
-  -- We only warn, because deployments that trust the owner have always updated like this.
-  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean
-    AND (SELECT NOT bool_or(pg_has_role(owner, oid, 'MEMBER')) FROM pg_roles WHERE rolsuper)
-  THEN
-    RAISE WARNING 'the role % could get its own code run by a superuser', owner USING
-      DETAIL = 'It owns the SQL-only installation, whose functions this update calls.',
-      HINT = format('Connect as %s for future updates.', owner);
+  -- An update calls the functions that it finds, and the owner of the schema can replace any of them.
+  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean THEN
+    SELECT owner INTO stranger
+    FROM json_to_recordset(current_setting('idempotency_migrate.before')::json)
+      AS before (oid oid, owner oid, is_ours boolean)
+    LEFT JOIN pg_proc AS p USING (oid)
+    WHERE (is_ours OR oid = list)
+    AND (prosecdef AND owner = to_regrole('idempotency_owner')) IS NOT TRUE
+    AND (SELECT NOT bool_or(pg_has_role(owner, r.oid, 'MEMBER')) FROM pg_roles AS r WHERE rolsuper);
+  END IF;
+  IF stranger IS NOT NULL THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('the installation in the schema %s belongs to the role %s', home, stranger),
+      DETAIL = 'An update by a superuser would run code that this owner can replace.',
+      HINT = format('Connect as %s.', stranger);
   END IF;
 
   IF installed <> wanted THEN
@@ -85,8 +96,8 @@ BEGIN
     RAISE NOTICE 'the functions have version %, which is newer, so they stay', installed_version;
     is_current := true;
   ELSE
-    is_current := NOT current_setting('idempotency_migrate.lost')::boolean
-      AND current_setting('idempotency_migrate.renew', true) IS DISTINCT FROM 'true'
+    is_current := list IS NOT NULL AND NOT current_setting('idempotency_migrate.lost')::boolean
+      AND NOT renew
       AND substring(obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc')
           FROM 'Installed build: (.*)')
         IS NOT DISTINCT FROM build
@@ -104,6 +115,7 @@ BEGIN
 
   PERFORM set_config('idempotency_migrate.wanted', wanted, true),
     set_config('idempotency_migrate.build', build, true),
+    set_config('idempotency_migrate.renew', renew::text, true),
     set_config('idempotency_migrate.replace', (NOT is_current)::text, true);
 END
 $$;

@@ -73,6 +73,9 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals() IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
+-- A role can have access to the keys and lack INSERT on our principals: the specification grants no
+-- more, and nor does a dump of 1.x. The extension then adds the row as the owner of that table.
+--
 -- The body is standard SQL (RETURN) and not a string, so PostgreSQL resolves the functions in it
 -- once, at creation. So its call of idempotency_own_principals still works after our schema is
 -- renamed.
@@ -81,10 +84,14 @@ RETURNS boolean
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 RETURN (
-  pg_catalog.pg_has_role(pg_catalog.to_regrole('idempotency_app'), 'USAGE')
-  AND NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
+  NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
+  AND EXISTS (
+    SELECT FROM pg_catalog.pg_extension
+    JOIN pg_catalog.pg_class AS keys ON relnamespace = extnamespace
+    WHERE extname = 'pg_idempotency' AND relname = 'idempotency_keys'
+    AND pg_catalog.has_table_privilege(keys.oid, 'INSERT'))
 ) IS TRUE;
 
 COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner() IS
 'Internal: whether idempotency_open adds a principal with the privileges of the owner of that '
-'table, as it does for idempotency_app in our own table.';
+'table.';

@@ -1,6 +1,10 @@
 -- Two principals, and short names for what the tests call. Read by the test setup, and by the suites that make the tables in another way.
 INSERT INTO principals (id) VALUES ('00000000-0000-7000-8000-000000000001'), ('00000000-0000-7000-8000-000000000002');
 
+-- Two groups with access. They belong to the whole server, so an earlier database may have made them.
+SELECT 'CREATE ROLE ' || name FROM unnest('{regress_services, regress_workers}'::text[]) AS name WHERE to_regrole(name) IS NULL \gexec
+SELECT FROM idempotency_grant('regress_services') AS services, idempotency_grant('regress_workers', 'worker') AS workers \gset
+
 -- Keys by number. All of them were made at 2023-07-01 00:00 UTC.
 CREATE FUNCTION key(n integer) RETURNS uuid LANGUAGE sql IMMUTABLE AS $$
   SELECT ('01890ebf-d400-7b7c-8f89-' || lpad(n::text, 12, '0'))::uuid

@@ -72,7 +72,7 @@ case $suite in
     ;;
   portable)
     # As on a managed server: who installs it is no superuser, and may not even create roles.
-    sql postgres 'CREATE ROLE shop_owner LOGIN' 'CREATE ROLE idempotency_app' 'CREATE ROLE idempotency_worker' 'CREATE DATABASE portable OWNER shop_owner'
+    sql postgres 'CREATE ROLE shop_owner LOGIN' 'CREATE DATABASE portable OWNER shop_owner'
     migrations/migrate portable 'dbname=portable user=shop_owner'
     run_shared_tests portable
     ;;

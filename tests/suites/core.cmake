@@ -24,6 +24,12 @@ suite(operations.overloads SECONDS 26 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/overloads_test.py)
 suite(operations.superuser SECONDS 46 BUILDS extension INSTALLS @pytest
   RUNS ${pytest} tests/operations/superuser_test.py)
+suite(operations.access SECONDS 60 BUILDS extension INSTALLS @pytest @headers
+  RUNS ${pytest} tests/operations/access)
+suite(operations.settings SECONDS 30 BUILDS extension INSTALLS @pytest @headers
+  RUNS ${pytest} tests/operations/settings_test.py)
+suite(operations.cases SECONDS 30 BUILDS extension INSTALLS @pytest @headers
+  RUNS ${pytest} tests/operations/cases_test.py)
 suite(operations.scans SECONDS 24 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/operations/scans_test.py)
 suite(operations.plans SECONDS 49 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/operations/plans_test.py)
 suite(operations.shortcuts SECONDS 13 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/bench/shortcuts_test.py)
@@ -33,6 +39,8 @@ suite(setup SECONDS 240 BUILDS extension installed INSTALLS @pytest
   RUNS ${pytest} tests/operations/setup/command_test.py tests/operations/setup/guide_test.py)
 suite(setup.job SECONDS 163 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
   RUNS ${pytest} tests/operations/setup/job_test.py tests/operations/setup/pg_cron_test.py)
+suite(setup.remove SECONDS 60 BUILDS extension installed INSTALLS @pytest @cron
+  RUNS ${pytest} tests/operations/setup/remove_test.py)
 suite(setup.migrate SECONDS 134 BUILDS extension INSTALLS @pytest @cron RUNS tests/operations/setup/run.sh)
 
 # A database of each release can be updated, and its keys replay.

@@ -169,7 +169,7 @@ start_protocol_server() { # DATABASE extension|portable
 new_protocol_database() { # DATABASE extension|portable
   new_database "$1"
   migrations/migrate "${2/extension/up}" "dbname=$1" >/dev/null
-  sql "$1" 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO service' \
+  sql "$1" 'CREATE ROLE service LOGIN' "SELECT FROM idempotency_grant('service')" \
     'CREATE ROLE conformance_visitor ROLE service'
   psql --no-psqlrc --quiet --dbname "$1" --file tests/conformance/protocol/setup.sql
 }

@@ -36,11 +36,12 @@ FROM (VALUES
 SELECT try($$SELECT reply('{}', '{"status": 204}', true)$$);
 SELECT try($$SELECT reply('{}', '{"status": 422}', true)$$);
 BEGIN;
-GRANT SELECT, DELETE ON principals TO idempotency_app;
-SELECT left(try($$SELECT reply('{}', '{"status": 204}', true)$$, 'idempotency_app'), 5);
+GRANT SELECT, DELETE ON principals TO regress_services;
+SELECT left(try($$SELECT reply('{}', '{"status": 204}', true)$$, 'regress_services'), 5);
 -- The role cannot add a row to a table that the application has extended.
 ALTER TABLE principals ADD name text;
-SELECT try($$SELECT reply('{}', '{"status": 204}', true)$$, 'idempotency_app');
+REVOKE INSERT ON principals FROM regress_services;
+SELECT try($$SELECT reply('{}', '{"status": 204}', true)$$, 'regress_services');
 ROLLBACK;
 -- No role can add an account that needs more than an id.
 BEGIN;

@@ -64,7 +64,7 @@ DROP ROLE regress_shop_owner;
 \c
 BEGIN;
 REVOKE SELECT ON pg_catalog.pg_extension FROM PUBLIC;
-SELECT try('SELECT start(1)', 'idempotency_app');
+SELECT try('SELECT start(1)', 'regress_services');
 ROLLBACK;
 -- Somebody drops the functions while the server computes an argument of one of them.
 \c
@@ -80,3 +80,18 @@ BEGIN;
 SELECT idempotency_key(drop_the_extension());
 ROLLBACK;
 DROP FUNCTION drop_the_extension;
+-- A service needs no more than the four privileges on the keys. Its new user is then added as the owner of our principals.
+BEGIN;
+SET LOCAL client_min_messages = notice;
+\set VERBOSITY terse
+REVOKE INSERT ON principals FROM regress_services;
+CREATE FUNCTION tell_role() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  RAISE NOTICE 'as %', CURRENT_USER;
+  RETURN NEW;
+END
+$$;
+CREATE TRIGGER tell_role BEFORE INSERT ON principals FOR EACH ROW EXECUTE FUNCTION tell_role();
+SET LOCAL ROLE regress_services;
+SELECT open(1, '{"user": "new"}'), CURRENT_USER;
+ROLLBACK;

@@ -41,7 +41,7 @@ CREATE FUNCTION slowly() RETURNS boolean LANGUAGE plpgsql AS 'BEGIN PERFORM pg_s
 ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY;
 CREATE POLICY slow ON idempotency_keys USING (slowly());
 SET LOCAL enable_seqscan = off;
-SET LOCAL ROLE idempotency_worker;
+SET LOCAL ROLE regress_workers;
 SELECT keys, expired IS NULL, earliest_expiry IS NULL FROM idempotency_stats();
 ROLLBACK;
 TRUNCATE idempotency_keys;

@@ -42,7 +42,7 @@ TABLE dead_letters;
 BEGIN;
 INSERT INTO principals (id) VALUES (idempotency_key('messages'));
 REVOKE SELECT ON pg_extension FROM PUBLIC;
-SET LOCAL ROLE idempotency_app;
+SET LOCAL ROLE regress_services;
 SELECT pg_temp.deliver('1');
 ROLLBACK;
 
@@ -51,5 +51,5 @@ BEGIN;
 SET LOCAL client_min_messages = error;
 ALTER TABLE principals ADD CHECK (false) NOT VALID;
 SELECT try($$SELECT pg_temp.deliver('1')$$);
-SELECT left(try($$SELECT pg_temp.deliver('1')$$, 'idempotency_app'), 27);
+SELECT left(try($$SELECT pg_temp.deliver('1')$$, 'regress_services'), 27);
 ROLLBACK;

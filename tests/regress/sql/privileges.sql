@@ -1,7 +1,7 @@
 -- The rights of each role, with the grants of the migrations and with row-level security.
 SET client_min_messages = warning;
-CREATE ROLE regress_app LOGIN IN ROLE idempotency_app;
-CREATE ROLE regress_worker LOGIN IN ROLE idempotency_worker;
+CREATE ROLE regress_app LOGIN IN ROLE regress_services;
+CREATE ROLE regress_worker LOGIN IN ROLE regress_workers;
 CREATE ROLE regress_nobody LOGIN;
 CREATE TABLE attempts (number serial, statement text);
 INSERT INTO attempts (statement) VALUES
@@ -73,6 +73,7 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT start(1), finish(1)$$),
   ($$SELECT idempotency_save_final('00000000-0000-7000-8000-000000000001', key(1), 'x', sha256('x'), 404)$$),
   ($$SELECT idempotency_fingerprint('POST', '/')$$),
+  ($$SELECT idempotency_grant('regress_nobody')$$),
   ($$SELECT idempotency_version()$$),
   ($$SELECT idempotency_setting('key_ttl')$$),
   ($$SELECT idempotency_configure('key_ttl', '1d')$$),
@@ -104,7 +105,7 @@ SELECT try('SELECT start(1)', 'regress_nobody');
 
 -- With row-level security each principal sees and writes its own keys, in a session that has made its plans already.
 ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY;
-CREATE POLICY own_keys ON idempotency_keys TO idempotency_app USING (principal_id = current_setting('app.principal', true)::uuid);
+CREATE POLICY own_keys ON idempotency_keys TO regress_services USING (principal_id = current_setting('app.principal', true)::uuid);
 \set other '''00000000-0000-7000-8000-000000000002'''
 SELECT (idempotency_begin(:other, key(1), 'orders.create', sha256('x'))).outcome, idempotency_complete(:other, key(1), 201, '{"secret": true}');
 SET ROLE regress_app;

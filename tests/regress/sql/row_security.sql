@@ -2,7 +2,7 @@
 \a \t
 \set SHOW_CONTEXT never
 SELECT relowner::regrole AS owner FROM pg_class WHERE relname = 'idempotency_keys' \gset
-CREATE ROLE regress_shop IN ROLE idempotency_app, idempotency_worker;
+CREATE ROLE regress_shop IN ROLE regress_services, regress_workers;
 CREATE PROCEDURE give_to(owner regrole) LANGUAGE plpgsql AS $$
 DECLARE
   routine regprocedure;
@@ -15,9 +15,9 @@ END
 $$;
 CALL give_to('regress_shop');
 ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-CREATE POLICY own_keys ON idempotency_keys TO idempotency_app
+CREATE POLICY own_keys ON idempotency_keys TO regress_services
 USING (principal_id = nullif(current_setting('app.principal', true), '')::uuid);
-CREATE POLICY all_keys ON idempotency_keys FOR SELECT TO idempotency_worker USING (true);
+CREATE POLICY all_keys ON idempotency_keys FOR SELECT TO regress_workers USING (true);
 SET ROLE regress_shop;
 -- The transaction of a handler has no app.principal, or one of its own, which stays.
 SELECT attempt(1, 11);
@@ -46,8 +46,8 @@ ROLLBACK;
 RESET ROLE;
 -- The owner only migrates, and the service has another role. No policy shows the owner a key.
 SELECT to_regproc('idempotency_delete_expired') IS NOT NULL AS is_sql_only \gset
-CREATE ROLE regress_service IN ROLE idempotency_app;
-REVOKE idempotency_app, idempotency_worker FROM regress_shop;
+CREATE ROLE regress_service IN ROLE regress_services;
+REVOKE regress_services, regress_workers FROM regress_shop;
 CREATE POLICY expired_keys ON idempotency_keys TO regress_shop USING (expires_at < now());
 SET ROLE regress_service;
 BEGIN;
@@ -59,10 +59,10 @@ BEGIN;
 SELECT open(2), close_with(201);
 COMMIT;
 SELECT attempt(3, 13);
-SELECT try('SELECT mark(3, 13)') ~ CASE WHEN :'is_sql_only' THEN '^42501 .* GRANT idempotency_app TO regress_shop;$' ELSE '^marked$' END;
+SELECT try('SELECT mark(3, 13)') ~ CASE WHEN :'is_sql_only' THEN '^42501 . row-level security hides the keys' ELSE '^marked$' END;
 RESET ROLE;
 DROP POLICY expired_keys ON idempotency_keys;
-GRANT idempotency_app, idempotency_worker TO regress_shop;
+GRANT regress_services, regress_workers TO regress_shop;
 DROP ROLE regress_service;
 -- The cleanup deletes the expired keys. In PL/pgSQL it cannot pass the policies, so it asks for one, whatever their text looks like.
 ALTER POLICY own_keys ON idempotency_keys

@@ -61,7 +61,7 @@ SELECT outcome FROM public.idempotency_begin(:principal, :key, 'orders.create', 
 RESET search_path;
 SELECT count(*), (SELECT count(*) FROM planted.idempotency_keys), (SELECT count(*) FROM planted.used) FROM idempotency_keys;
 -- In the extension's own schema the roles of the migration may plant nothing.
-SELECT has_schema_privilege('idempotency_app', 'public', 'CREATE');
+SELECT has_schema_privilege('regress_services', 'public', 'CREATE');
 SET client_min_messages = warning;
 DROP SCHEMA planted CASCADE;
 RESET client_min_messages;

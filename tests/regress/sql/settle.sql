@@ -51,12 +51,12 @@ SELECT try($$SELECT idempotency_prolong_cases('-1 day')$$), left(try('SELECT ide
 -- Under row-level security, the list names the role that sees all cases. A member of both roles can settle them.
 BEGIN;
 ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY;
-CREATE POLICY own_keys ON idempotency_keys TO idempotency_app
+CREATE POLICY own_keys ON idempotency_keys TO regress_services
 USING (principal_id = nullif(current_setting('app.principal', true), '')::uuid);
-CREATE POLICY all_keys ON idempotency_keys FOR SELECT TO idempotency_worker USING (true);
-CREATE ROLE regress_on_call IN ROLE idempotency_app, idempotency_worker;
+CREATE POLICY all_keys ON idempotency_keys FOR SELECT TO regress_workers USING (true);
+CREATE ROLE regress_on_call IN ROLE regress_services, regress_workers;
 \set VERBOSITY default
-SET LOCAL ROLE idempotency_app;
+SET LOCAL ROLE regress_services;
 SELECT count(*) FROM idempotency_unknown_outcomes();
 SET LOCAL ROLE regress_on_call;
 SELECT idempotency_prolong_cases('60 days');

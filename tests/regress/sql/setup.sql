@@ -3,7 +3,7 @@
 SET client_min_messages = warning;
 -- Roles belong to the whole server, so teardown may drop only those that this run creates.
 CREATE TABLE created_roles AS
-SELECT name FROM unnest(ARRAY['idempotency_app', 'idempotency_worker']) AS name
+SELECT name FROM unnest(ARRAY['idempotency_owner', 'regress_services', 'regress_workers']) AS name
 WHERE to_regrole(name) IS NULL;
 \getenv source PG_ABS_SRCDIR
 \set migration `sed '/^-- +goose Down/,$d' :'source'/../../migrations/00001_principals.sql`
@@ -12,7 +12,6 @@ WHERE to_regrole(name) IS NULL;
 :migration
 \set migration `sed '/^-- +goose Down/,$d' :'source'/../../migrations/00003_functions.sql`
 :migration
-SELECT idempotency_install();
 \set ECHO none
 \i :source/helpers.sql
 \set ECHO all

@@ -2,7 +2,7 @@
 \a \t
 SET client_min_messages = warning;
 CREATE ROLE regress_keys_owner LOGIN;
-GRANT idempotency_app TO regress_keys_owner;
+GRANT regress_services TO regress_keys_owner;
 GRANT ALL ON SCHEMA public TO regress_keys_owner;
 ALTER TABLE idempotency_keys RENAME TO kept;
 SET ROLE regress_keys_owner;

@@ -9,6 +9,7 @@ BEGIN
       SELECT FROM pg_shdepend
       WHERE refobjid = created
         AND dbid <> (SELECT oid FROM pg_database WHERE datname = current_database()));
+    EXECUTE format('REASSIGN OWNED BY %s TO CURRENT_USER', created);
     EXECUTE format('DROP OWNED BY %s', created);
     EXECUTE format('DROP ROLE %s', created);
   END LOOP;

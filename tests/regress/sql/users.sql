@@ -1,7 +1,7 @@
 -- The principal of idempotency_open, and how a new one is added.
 \a \t
 \set SHOW_CONTEXT never
-CREATE ROLE regress_service IN ROLE idempotency_app;
+CREATE ROLE regress_service IN ROLE regress_services;
 CREATE TABLE before AS SELECT id FROM principals;
 SET ROLE regress_service;
 -- A new user gets a principal in a transaction of its own.
@@ -28,22 +28,10 @@ SELECT key FROM idempotency_keys WHERE principal_id = idempotency_key('guests') 
 SELECT open(1, '{"user": "4711", "guest": true}'), close('{"status": 200}', '3');
 SELECT open(2, '{"user": "first", "guest": true, "tenant": "a"}'), current_setting('app.principal')::uuid = idempotency_key('guests', 'a');
 RESET ROLE;
--- The role itself cannot insert. A trigger of the table runs as its owner.
-SELECT left(try('INSERT INTO principals VALUES (key(1))', 'regress_service'), 5);
-BEGIN;
-CREATE FUNCTION tell_role() RETURNS trigger LANGUAGE plpgsql AS $$
-BEGIN
-  RAISE NOTICE 'as the owner: %', CURRENT_USER = (SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = TG_RELID);
-  RETURN NEW;
-END
-$$;
-CREATE TRIGGER tell_role BEFORE INSERT ON principals FOR EACH ROW EXECUTE FUNCTION tell_role();
-SET LOCAL ROLE regress_service;
-SELECT open(1, '{"user": "new"}'), CURRENT_USER;
-ROLLBACK;
 -- A table that the application has extended needs the privilege. Without it the client gets a 401, and the log has the remedy.
 BEGIN;
 ALTER TABLE principals ADD name text;
+REVOKE INSERT ON principals FROM regress_services;
 SET LOCAL ROLE regress_service;
 SELECT open(1, '{"user": "new"}');
 RESET ROLE;

@@ -1,0 +1,54 @@
+-- The end of the extension's script. An update also completes the tables and their privileges, so
+-- that no request meets the new functions without them.
+DO $$
+DECLARE
+  home regnamespace := '@extschema@';
+  known name[] := current_setting('idempotency_migrate.known');
+  outside text := format('SELECT %s.idempotency_outside_script($1)', home);
+BEGIN
+  -- A restore runs this script before it creates the tables, so their owner exists on each server.
+  PERFORM @extschema@.idempotency_install_role();
+  IF to_regclass(home || '.idempotency_keys') IS NULL THEN
+    RETURN;
+  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+    -- Citus runs this script on each node, and passes on no command that a script runs.
+    IF known <> '{}' AND current_setting('application_name') !~ '^citus_internal'
+      AND coalesce(current_setting('idempotency_migrate.home', true), '') = ''
+    THEN
+      RAISE WARNING 'the update has left the tables and their privileges as they were' USING
+        DETAIL = 'On Citus, the owner of the tables first needs a login on each node.',
+        HINT = 'Run pg_idempotency setup, or migrations/migrate up.';
+    END IF;
+    RETURN;
+  END IF;
+
+  BEGIN
+    CREATE FUNCTION @extschema@.idempotency_outside_script(statement text)
+    RETURNS void
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE
+    AS 'MODULE_PATHNAME', 'idempotency_outside_script';
+  EXCEPTION WHEN undefined_function THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'this session still has the library of an earlier version of pg_idempotency',
+      DETAIL = 'A session keeps the library that it has loaded.',
+      HINT = 'Connect again. If shared_preload_libraries names pg_idempotency, restart the server.';
+  END;
+  EXECUTE outside USING format(
+    'SELECT %1$s.idempotency_install_new_routines(%1$L::regnamespace, %2$L::name[])', home, known);
+  IF known <> '{}' THEN
+    SET LOCAL client_min_messages = notice; -- PostgreSQL turns notices off for a script
+    EXECUTE outside USING format($do$
+      DO $install$
+      DECLARE
+        change text;
+      BEGIN
+        FOR change IN SELECT %s.idempotency_install() LOOP
+          RAISE NOTICE '%%', change;
+        END LOOP;
+      END
+      $install$
+      $do$, home);
+  END IF;
+  DROP FUNCTION @extschema@.idempotency_outside_script(text);
+END
+$$;
