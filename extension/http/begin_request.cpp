@@ -111,6 +111,9 @@ PG_ENTRY(idempotency_begin_request, RECORDOID, UUIDOID, TEXTOID, TEXTOID, BYTEAO
     const Claim claim = labels::could_be_step(*key, arguments.bytes(1, "key"))
                             ? claim_beside_steps(table, request, correlation_id)
                             : claim_request(table, request, correlation_id);
+    if (claim.outcome == Outcome::started) {
+        limit_idle_time();
+    }
     return row_of(response_to(claim, location, correlation_id));
 }
 

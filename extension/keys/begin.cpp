@@ -108,6 +108,17 @@ Claim claim(const KeyTable& table, const Request& request) {
              "Look for a trigger, a rule or a row-level security policy on the table that drops or hides rows.");
 }
 
+void limit_idle_time() {
+    if (IdleInTransactionSessionTimeout != 0) {
+        return;
+    }
+    const std::string milliseconds = std::to_string(settings::idle_timeout());
+    pg::call([&] {
+        (void)set_config_option("idle_in_transaction_session_timeout", milliseconds.c_str(), PGC_USERSET, PGC_S_SESSION,
+                                GUC_ACTION_LOCAL, true, 0, false);
+    });
+}
+
 Request new_request(Request request, std::optional<Datum> ttl) {
     request.expires_at = end_of_life(request.called_at, ttl);
     const std::optional<TimestampTz> made_at = settings::refuses_late_retries() ? time_in(request.key) : std::nullopt;
@@ -186,5 +197,9 @@ PG_ENTRY(idempotency_begin, RECORDOID, UUIDOID, UUIDOID, TEXTOID, BYTEAOID, INTE
     const pg::Arguments arguments(fcinfo);
     const Request request =
         request_arguments(arguments, arguments.uuid(0, "principal_id"), arguments.uuid(1, "key"), 4);
-    return row_of(claim(KeyTable(fcinfo->flinfo->fn_oid), request));
+    const Claim result = claim(KeyTable(fcinfo->flinfo->fn_oid), request);
+    if (result.outcome == Outcome::started) {
+        limit_idle_time();
+    }
+    return row_of(result);
 }

@@ -55,4 +55,9 @@ struct Claim {
 /// @throws pg::ServerError IK006 for too_old and too_new
 [[nodiscard]] Datum row_of(const Claim& claim);
 
+/// Sets idle_in_transaction_session_timeout for this transaction, unless it is set already. A handler can wait for a
+/// second connection that in turn waits for this transaction's locks. PostgreSQL cannot detect that deadlock, so only
+/// the timeout ends it.
+void limit_idle_time();
+
 }  // namespace idempotency

@@ -130,6 +130,27 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_watch_client() IS
 'Internal: has PostgreSQL watch the connection, so a killed application frees its key in a second.';
 
+-- Limits the idle time of this transaction, because a handler can wait for something that waits for
+-- its locks, such as a second connection. PostgreSQL cannot see that deadlock.
+CREATE FUNCTION @extschema@.idempotency_limit_idle_time()
+RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+AS $$
+BEGIN
+  IF current_setting('idle_in_transaction_session_timeout') <> '0' THEN
+    RETURN NULL;
+  ELSIF @extschema@.idempotency_setting_is('idle_timeout', '30min') THEN
+    RETURN set_config('idle_in_transaction_session_timeout', '30min', true);
+  END IF;
+  RETURN set_config('idle_in_transaction_session_timeout', coalesce(ceil(1000 * extract(
+    epoch FROM nullif(@extschema@.idempotency_setting('idle_timeout'::text), 'off')::interval)),
+    0)::text, true);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_limit_idle_time() IS
+'Internal: applies idle_timeout to this transaction, unless the session has a limit of its own.';
+
 CREATE FUNCTION @extschema@.idempotency_as_text(
   response @extschema@.idempotency_http_response,
   OUT status integer, OUT headers json, OUT body text)
@@ -193,7 +214,7 @@ BEGIN
   claim := @extschema@.idempotency_claim(
     principal_id, id, label || action, request_sha256, ttl, at, true, id);
   IF claim.outcome = 'started' THEN
-    ignored := @extschema@.idempotency_watch_client();
+    ignored := @extschema@.idempotency_watch_client() || @extschema@.idempotency_limit_idle_time();
     RETURN;
   ELSIF claim.outcome = 'replay'
     AND could_be_step

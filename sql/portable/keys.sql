@@ -258,7 +258,7 @@ DECLARE
   ignored text;
 BEGIN
   IF claim.outcome = 'started' THEN
-    ignored := @extschema@.idempotency_watch_client();
+    ignored := @extschema@.idempotency_watch_client() || @extschema@.idempotency_limit_idle_time();
   ELSE
     PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
   END IF;
