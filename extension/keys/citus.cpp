@@ -53,6 +53,14 @@ bool manages(Oid table) {
     return statement.execute("pg_catalog", {{OIDOID, ObjectIdGetDatum(table)}}, pg::Sees::now) > 0;
 }
 
+bool has_tables_on_workers() {
+    static pg::Statement statement(
+        "SELECT FROM %s.pg_dist_partition WHERE partmethod OPERATOR(pg_catalog.<>) 'n'"
+        " OR repmodel OPERATOR(pg_catalog.=) 't' OR colocationid OPERATOR(pg_catalog.<>) 0 LIMIT 1");
+    const pg::Spi spi;
+    return statement.execute("pg_catalog", {}, pg::Sees::now) > 0;
+}
+
 std::vector<Oid> written_tables() {
     LockData* const all = pg::call([] { return GetLockStatusData(); });
     std::vector<Oid> tables;

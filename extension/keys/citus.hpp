@@ -20,6 +20,9 @@ void watch_transactions();
 /// Whether Citus manages the rows of this table.
 [[nodiscard]] bool manages(Oid table);
 
+/// Whether any table is distributed, or is a reference table.
+[[nodiscard]] bool has_tables_on_workers();
+
 /// The tables that this transaction has locked for a write that was not rolled back. Such a lock is the only local
 /// trace of COPY, and of an UPDATE within WITH. This function reads the locks of all sessions, so try cheaper checks
 /// first.

@@ -249,7 +249,15 @@ std::optional<StartedRow> KeyTable::insert_attempt(const Request& request, const
 }
 
 std::optional<citus::KeyLock> KeyTable::lock_for_citus(const Request& request) const {
-    if (!citus::is_installed() || !citus::manages(pg::call([&] { return lock_keys(schema_); }))) {
+    if (!citus::is_installed()) {
+        return std::nullopt;
+    }
+    if (const Oid keys = pg::call([&] { return lock_keys(schema_); }); !citus::manages(keys)) {
+        if (OidIsValid(keys) && citus::has_tables_on_workers()) {
+            pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the idempotency keys are not distributed",
+                     "Citus could commit a write on a worker without its key, so a retry would write again.",
+                     "Run: migrations/migrate up CONNINFO migrations/citus");
+        }
         return std::nullopt;
     }
     try {

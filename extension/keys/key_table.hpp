@@ -53,7 +53,7 @@ public:
 
     /// Waits for another transaction that uses the key, if insert would have to do that on a worker.
     /// @return nothing for a table that Citus does not manage
-    /// @throws pg::ServerError IK001 if the wait reached its limit
+    /// @throws pg::ServerError IK001 if the wait reached its limit, 55000 if only other tables are on the workers
     [[nodiscard]] std::optional<citus::KeyLock> lock_for_citus(const Request& request) const;
 
     /// Inserts a row in progress. If another transaction is using the key, this waits until that transaction ends.

@@ -109,6 +109,20 @@ BEGIN
   LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
   IF to_regproc('@extschema@.idempotency_check_completed') IS NULL THEN
     RAISE serialization_failure USING MESSAGE = 'the functions of pg_idempotency were replaced at the same moment', HINT = 'Run the transaction again.';
+  ELSIF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    -- The IFs are nested, because this query cannot be planned without Citus.
+    IF EXISTS (
+      SELECT FROM pg_catalog.pg_dist_partition
+      WHERE partmethod <> 'n' OR repmodel = 't' OR colocationid <> 0)
+    THEN
+      RAISE object_not_in_prerequisite_state USING
+        MESSAGE = 'the idempotency keys are not distributed',
+        DETAIL = 'Citus could commit a write on a worker without its key, so a retry would write '
+          'again.',
+        HINT = 'Install the files of the extension on every node. Then run as a superuser: '
+          'migrations/migrate extension CONNINFO, and '
+          'migrations/migrate up CONNINFO migrations/citus';
+    END IF;
   END IF;
 
   IF current_setting('lock_timeout') = '0' THEN

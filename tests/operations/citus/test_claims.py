@@ -1,0 +1,47 @@
+"""A claim fails while a write on a worker could commit without its key."""
+
+from __future__ import annotations
+
+import psycopg
+import pytest
+from conftest import Database, succeeds
+
+REQUEST = """
+    BEGIN;
+    INSERT INTO principals VALUES (idempotency_key('ann'));
+    SELECT idempotency_begin(idempotency_key('ann'), gen_random_uuid(), 'order', sha256(''));
+    ROLLBACK"""
+
+
+def hint_of_refusal(database: Database) -> str:
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState) as refusal:
+        database.sql(REQUEST)
+    return str(refusal.value.diag.message_hint)
+
+
+def test_a_claim_works_while_no_table_is_on_the_workers(undistributed: Database) -> None:
+    undistributed.sql("CREATE TABLE notes (); SELECT citus_add_local_table_to_metadata('notes')")
+    undistributed.sql(REQUEST)
+
+
+@pytest.mark.parametrize(
+    "placement", ["create_distributed_table('orders', 'shop')", "create_reference_table('orders')"]
+)
+def test_a_claim_fails_until_the_keys_are_distributed(database: Database, placement: str) -> None:
+    database.add_citus()
+    database.sql(f"CREATE TABLE orders (shop integer); SELECT {placement}")
+    succeeds(database.migrate("up"))
+    assert "migrations/migrate up CONNINFO migrations/citus" in hint_of_refusal(database)
+    succeeds(database.migrate("up", "migrations/citus"))
+    database.sql(REQUEST)
+
+
+def test_an_sql_only_claim_fails_until_the_extension_replaces_it(database: Database) -> None:
+    succeeds(database.migrate("portable"))
+    database.add_citus()
+    database.sql(REQUEST)
+    database.distribute_orders()
+    assert "migrations/migrate extension CONNINFO" in hint_of_refusal(database)
+    succeeds(database.migrate("extension"))
+    succeeds(database.migrate("up", "migrations/citus"))
+    database.sql(REQUEST)
