@@ -259,7 +259,7 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'permission denied to erase stored responses',
       DETAIL = format('The role %I may not delete from idempotency_keys.', CURRENT_USER),
-      HINT = 'Call the function as a member of idempotency_app.';
+      HINT = 'Call the function as the role of a service, or pass this role to idempotency_grant.';
   ELSIF has_policies AND NOT (
     -- Under row-level security, we go on only for the table's owner, who could switch the policies
     -- off anyway. We will set app.principal to each principal in turn, and must then see all of its
@@ -278,7 +278,7 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'row-level security could hide stored responses',
       DETAIL = format('The policies of idempotency_keys apply to the role %I.', CURRENT_USER),
-      HINT = 'Call the function as a member of idempotency_app that has BYPASSRLS, or that owns '
+      HINT = 'Call the function as the role of a service that has BYPASSRLS, or that owns '
         'the table. If the policies are forced, one has to show the keys of app.principal.';
   END IF;
 

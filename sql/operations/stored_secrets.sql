@@ -269,7 +269,7 @@ BEGIN
       RAISE insufficient_privilege USING
         MESSAGE = 'row-level security can hide stored secrets from this role',
         DETAIL = 'No policy of idempotency_keys shows it the keys of all principals.',
-        HINT = 'Use a role that is a member of both idempotency_app and idempotency_worker.';
+        HINT = 'Use a role with BYPASSRLS, or give this role a policy FOR SELECT USING (true).';
     END IF;
   END IF;
 

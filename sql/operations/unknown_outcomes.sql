@@ -64,7 +64,7 @@ BEGIN
   THEN
     RAISE WARNING 'row-level security can hide open cases from this role' USING
       DETAIL = 'No policy of idempotency_keys shows it the keys of all principals.',
-      HINT = 'Use a role that is also a member of idempotency_worker.';
+      HINT = 'Use a role with BYPASSRLS, or give this role a policy FOR SELECT USING (true).';
   END IF;
 
   EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;

@@ -434,7 +434,8 @@ BEGIN
     THEN
       RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key may still be in progress',
         DETAIL = 'It has no response, and row-level security hides it from the owner of the table, who checks that.',
-        HINT = format('Run: GRANT idempotency_app TO %I;', CURRENT_USER);
+        HINT = format('Let the policy for app.principal apply to %I too, as with: '
+          'ALTER POLICY own_keys ON %s TO PUBLIC;', CURRENT_USER, '@extschema@.idempotency_keys');
     END IF;
     earlier_principal := current_setting('app.principal', true);
     PERFORM set_config('app.principal', NEW.principal_id::text, true);
