@@ -1,9 +1,11 @@
 // The reports idempotency_lookup, idempotency_open_cases and idempotency_stored_secrets. Their callers need no
 // privilege on idempotency_keys, because each report switches to the table's owner. It then calls an SQL function that
 // the SQL-only installation uses too. SECURITY DEFINER would be unsafe: it would run as a superuser, and even a read of
-// the table can run code that the table's owner has written.
+// the table can run code that the table's owner has written. idempotency_run_as_owner lends the same switch to an
+// update.
 #include <array>
 #include <optional>
+#include <string>
 
 #include "keys/key_table.hpp"
 #include "pg/as_owner.hpp"
@@ -80,4 +82,24 @@ PG_ENTRY(idempotency_open_cases, RECORDOID) {
 PG_ENTRY(idempotency_stored_secrets, RECORDOID, INT4OID) {
     using namespace idempotency;
     return report(fcinfo, "idempotency_search_secrets", argument(fcinfo, 0, INT4OID));
+}
+
+// Unlike with SET ROLE, the owner's code cannot switch back to the caller, or leave work for the caller's COMMIT.
+PG_ENTRY(idempotency_run_as_owner, INT8OID, REGCLASSOID, TEXTOID) {
+    const pg::Arguments arguments(fcinfo);
+    const std::string statement(arguments.bytes(1, "statement"));
+    const Oid table = DatumGetObjectId(arguments.datum(0));
+    const Oid owner = pg::call([&] {
+        Relation opened = table_open(table, AccessShareLock);  // which keeps the owner until the transaction ends
+        const Oid found = opened->rd_rel->relowner;
+        table_close(opened, NoLock);
+        return has_privs_of_role(GetUserId(), found) ? found : InvalidOid;
+    });
+    if (!OidIsValid(owner)) {
+        pg::fail(ERRCODE_INSUFFICIENT_PRIVILEGE, "must be the owner of the table",
+                 "The statement would run with the privileges of that owner.", "Run this as the owner or a superuser.");
+    }
+    const pg::Spi spi;
+    const pg::AsOwner as_owner(owner, SECURITY_NOFORCE_RLS);
+    return Int64GetDatum(static_cast<int64>(pg::execute(statement)));
 }

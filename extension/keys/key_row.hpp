@@ -20,6 +20,7 @@ struct Attempt {
     Uuid id;
     TimestampTz keep_until;  ///< when the row of the key expires if no response is ever stored
     int takeover_seconds;    ///< for how long the attempt counts as running
+    bool case_expires;       ///< whether keep_until also holds if the key becomes an open case
 };
 
 /// What a request passes in order to claim its key.

@@ -227,12 +227,14 @@ std::optional<StartedRow> KeyTable::insert_attempt(const Request& request, const
         "INSERT INTO %s.idempotency_keys (principal_id, key, action, request_sha256, created_at, expires_at,"
         " resource_id, response_status, response_body)"
         " VALUES ($1, $2, $3, $4, $5, $6, $7, " SQL_STATUS_UNMARKED
-        ", pg_catalog.jsonb_build_object('keep_until', $6, 'expires_at', $8, 'takeover_seconds', $9))"
+        ", pg_catalog.jsonb_strip_nulls(pg_catalog.jsonb_build_object("
+        "'keep_until', $6, 'expires_at', $8, 'takeover_seconds', $9, 'case_expires', $10)))"
         " ON CONFLICT (principal_id, key) DO NOTHING";
     static const std::string sql_with_table = sql + " RETURNING tableoid";
     static pg::Statement statement(sql.c_str());
     static pg::Statement statement_with_table(sql_with_table.c_str());
     const bool may_read = OidIsValid(readable_table(schema_));
+    const std::optional<Datum> case_expires = attempt.case_expires ? std::optional(BoolGetDatum(true)) : std::nullopt;
     if (search(may_read ? statement_with_table : statement, {request.principal_id,
                                                              request.key,
                                                              {TEXTOID, request.action},
@@ -241,8 +243,8 @@ std::optional<StartedRow> KeyTable::insert_attempt(const Request& request, const
                                                              {TIMESTAMPTZOID, TimestampTzGetDatum(attempt.keep_until)},
                                                              attempt.id,
                                                              {TIMESTAMPTZOID, TimestampTzGetDatum(request.expires_at)},
-                                                             {INT4OID, Int32GetDatum(attempt.takeover_seconds)}}) ==
-        0) {
+                                                             {INT4OID, Int32GetDatum(attempt.takeover_seconds)},
+                                                             {BOOLOID, case_expires}}) == 0) {
         return std::nullopt;
     }
     return StartedRow{.is_attempt = true, .partition = may_read ? DatumGetObjectId(*pg::column(1)) : InvalidOid};

@@ -86,22 +86,30 @@ void lock_on_worker(const OwnedTable& table, const Uuid& principal_id, const Uui
              "Roll back. If the handler is only slow, set idempotency.takeover_after higher.");
 }
 
+/// This is a statement of its own, because Citus cannot cast a column to a timestamp in an UPDATE.
+/// @param expiry text
+void set_expiry(const char* schema, const Uuid& principal_id, const Uuid& key, Datum expiry) {
+    static pg::Statement statement(
+        "UPDATE %s.idempotency_keys SET expires_at = $3::timestamptz WHERE principal_id = $1 AND key = $2");
+    statement.execute(schema, {principal_id, key, {TEXTOID, expiry}}, pg::Sees::now);
+}
+
 /// Marks the key of an attempt. Every role may do so, because a handler can change its role. Knowing the id of the
 /// attempt is the permission.
 /// @param always true if the library marks on a second connection. An open transaction of the handler may then hold a
 ///   lock on the row, so with Citus we first call lock_on_worker(), whose wait has a time limit.
 /// @throws pg::ServerError IK008 if the key does not belong to this attempt
 void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt, bool always) {
+    // A marked key stays until it gets a response or is settled, unless its claim has a limit. A write after a response
+    // that was no failure makes no open case, so nobody would settle that key.
     static pg::Statement first_mark(
         "UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_MARKED
+        ", expires_at = CASE WHEN response_body ? 'case_expires'"
+        " OR response_body @? '$.first_status ? (@ < 500 && @ != 408)' THEN expires_at ELSE 'infinity' END"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
         " AND state = 'in_progress' AND response_status = " SQL_STATUS_UNMARKED
-        " RETURNING CASE WHEN response_body ? 'first_status' THEN response_body ->> 'keep_until' END");
-    // If an attempt ends without a mark or a stored response, its row stays for takeover_after at most. If the handler
-    // still writes in that time, we extend the row's life to keep_until, the time until which we keep an unknown
-    // outcome. first_mark cannot do that itself, because Citus cannot cast a column to a timestamp in an UPDATE.
-    static pg::Statement prolong(
-        "UPDATE %s.idempotency_keys SET expires_at = $3::timestamptz WHERE principal_id = $1 AND key = $2");
+        " RETURNING CASE WHEN response_body ? 'first_status' AND expires_at < 'infinity'"
+        " THEN response_body ->> 'keep_until' END");
     static pg::Statement earlier_mark(
         "SELECT FROM %s.idempotency_keys"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
@@ -123,7 +131,8 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
             fail_without_key(table.schema, principal_id, key);
         }
     } else if (const std::optional<Datum> keep_until = pg::column(1)) {
-        prolong.execute(table.schema, {principal_id, key, {TEXTOID, keep_until}}, pg::Sees::now);
+        // The attempt had ended without a mark, which left its row only takeover_after to live.
+        set_expiry(table.schema, principal_id, key, *keep_until);
     }
 }
 
@@ -133,6 +142,8 @@ void mark_claimed_key(const char* schema, const Uuid& principal_id, const Uuid& 
     // This runs as the role that has just inserted the row. The update of a new row checks its foreign key again, and
     // as the owner we could not defer that check.
     static pg::Statement mark_new_row("UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_MARKED
+                                      ", expires_at = CASE WHEN response_body OPERATOR(pg_catalog.?) 'case_expires'"
+                                      " THEN expires_at ELSE 'infinity' END"
                                       " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
                                       " AND resource_id OPERATOR(pg_catalog.=) $3");
     const pg::Spi spi;
@@ -147,11 +158,16 @@ void unmark_lost_claim(const char* schema, const Uuid& principal_id, const Uuid&
     static pg::Statement unmark("UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_UNMARKED
                                 " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
                                 " AND state = 'in_progress' AND response_status = " SQL_STATUS_MARKED
-                                " AND NOT response_body ? 'first_status'");
+                                " AND NOT response_body ? 'first_status' RETURNING response_body ->> 'keep_until'");
     const pg::Spi spi;
     const pg::LocalSettings settings;
     avoid_scans(settings);
-    unmark.execute(schema, {principal_id, key, attempt}, pg::Sees::now);
+    if (unmark.execute(schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
+        return;
+    }
+    if (const std::optional<Datum> keep_until = pg::column(1)) {
+        set_expiry(schema, principal_id, key, *keep_until);
+    }
 }
 
 }  // namespace idempotency

@@ -28,22 +28,27 @@ std::uint64_t count_of_function_changes() {
     return changes;
 }
 
-/// The extension's version in this database, or null if it is not installed. We scan the catalog without SQL, because
-/// the caller may lack the privilege to read it. May raise a server error.
-const char* read_version() {
+/// The extension's row of pg_extension.
+struct CatalogRow {
+    const char* version = nullptr;  ///< null if the extension is not installed
+    Oid schema = InvalidOid;
+};
+
+/// We scan the catalog without SQL, because the caller may lack the privilege to read it. May raise a server error.
+CatalogRow read_catalog() {
     ScanKeyData name{};
     ScanKeyInit(&name, Anum_pg_extension_extname, BTEqualStrategyNumber, F_NAMEEQ, CStringGetDatum("pg_idempotency"));
     Relation catalog = table_open(ExtensionRelationId, AccessShareLock);
     SysScanDesc scan = systable_beginscan(catalog, ExtensionNameIndexId, true, nullptr, 1, &name);
-    const char* version = nullptr;
+    CatalogRow found;
     if (HeapTuple row = systable_getnext(scan)) {
         bool is_null = false;  // the column is NOT NULL
         const Datum value = heap_getattr(row, Anum_pg_extension_extversion, RelationGetDescr(catalog), &is_null);
-        version = TextDatumGetCString(value);
+        found = {TextDatumGetCString(value), reinterpret_cast<Form_pg_extension>(GETSTRUCT(row))->extnamespace};
     }
     systable_endscan(scan);
     table_close(catalog, AccessShareLock);
-    return version;
+    return found;
 }
 
 /// The major and the minor number, because as a text "1.10" would come before "1.8".
@@ -58,7 +63,7 @@ std::pair<int, int> numbers_of(std::string_view version) {
 
 /// The version in this database, if it is too old.
 std::optional<std::string> unsupported_version() {
-    const char* const version = pg::call(read_version);
+    const char* const version = pg::call(read_catalog).version;
     if (version == nullptr || numbers_of(version) >= numbers_of(oldest_supported)) {
         return std::nullopt;
     }
@@ -66,6 +71,17 @@ std::optional<std::string> unsupported_version() {
 }
 
 }  // namespace
+
+Installation installation() {
+    static std::optional<std::uint64_t> read_at;
+    static Installation known;
+    if (const std::uint64_t changes = count_of_function_changes(); read_at != changes) {
+        const CatalogRow row = pg::call(read_catalog);
+        known = {row.schema, row.version != nullptr ? numbers_of(row.version).first : 0};
+        read_at = changes;
+    }
+    return known;
+}
 
 void require_supported_version(const char* schema) {
     static std::optional<std::uint64_t> confirmed_at;

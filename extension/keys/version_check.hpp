@@ -2,7 +2,18 @@
 // ALTER EXTENSION updates them, provided that they include every function that the library calls.
 #pragma once
 
+#include "pg/server.hpp"
+
 namespace idempotency {
+
+/// The extension in this database. Both members are 0 if it is not installed.
+struct Installation {
+    Oid schema = InvalidOid;
+    int major_version = 0;
+};
+
+/// Needs no privilege, and reads the catalog only after a function has changed.
+[[nodiscard]] Installation installation();
 
 /// Refuses a database that lacks some of those functions, because another role could have created one under that name.
 /// @param schema that of the extension, for the hint

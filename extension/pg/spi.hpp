@@ -44,7 +44,7 @@ struct Parameter {
 };
 using Parameters = std::initializer_list<Parameter>;
 
-/// Runs one statement with at most nine parameters. Names in it must be quoted.
+/// Runs one statement with at most ten parameters. Names in it must be quoted.
 /// @return how many rows it returned or wrote
 /// @throws ServerError
 std::uint64_t execute(const std::string& sql, Parameters parameters = {});

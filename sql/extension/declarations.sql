@@ -171,6 +171,13 @@ LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_fingerprin
 
 -- Configure.
 
+CREATE FUNCTION @extschema@.idempotency_store_setting(name text, value text)
+RETURNS void
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'idempotency_store_setting';
+
+COMMENT ON FUNCTION @extschema@.idempotency_store_setting(text, text) IS
+'Internal: lets the owner of the database write a row of idempotency_settings.';
+
 CREATE FUNCTION @extschema@.idempotency_configure(name text, value text)
 RETURNS void
 LANGUAGE plpgsql
@@ -189,9 +196,9 @@ BEGIN
       DETAIL = 'The function needs a value for the argument "name".',
       HINT = 'Pass a value, for example by name: name => ...';
   END IF;
-  -- Any function in C loads the library, which checks the value. Everybody may call this one, and
-  -- it reads no setting.
-  EXECUTE format('SELECT %s.idempotency_key_of_header(NULL::text)', home);
+  -- The table serves copies of the database. ALTER DATABASE serves SHOW, the workers of Citus, and
+  -- sessions with an older library. This call also loads the library, which then checks the value.
+  EXECUTE format('SELECT %s.idempotency_store_setting($1, $2)', home) USING name, value;
   IF value IS NOT NULL THEN
     EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
     PERFORM set_config('idempotency.' || name, value, false);
@@ -202,7 +209,7 @@ BEGIN
   -- RESET goes back to the value that the session began with.
   PERFORM set_config(s.name, s.boot_val, false)
   FROM pg_settings AS s
-  WHERE s.name = 'idempotency.' || $1 AND s.source = 'database';
+  WHERE s.name = 'idempotency.' || $1 AND s.source IN ('database', 'global');
 END
 $$;
 
@@ -232,6 +239,16 @@ SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT extversion FROM pg_extension WHERE extname = 'pg_idempotency'
 $$;
+
+-- Update.
+
+CREATE FUNCTION @extschema@.idempotency_run_as_owner(owned regclass, statement text)
+RETURNS bigint
+LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'idempotency_run_as_owner';
+
+COMMENT ON FUNCTION @extschema@.idempotency_run_as_owner(regclass, text) IS
+'Internal: runs a statement as the owner of a table, whose privileges the caller must have, and '
+'counts its rows.';
 
 -- Clean up.
 

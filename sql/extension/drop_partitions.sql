@@ -1,4 +1,8 @@
 -- The part of the cleanup that drops empty partitions. Only the extension has it.
+--
+-- An open case would keep its partition for ever, and each partition slows down the statements that
+-- read all of them. So a partition with only a few open cases counts as empty, and those cases move
+-- to the default partition. Requests wait during that move, which is why many cases stay in place.
 
 -- To drop a partition, we need an exclusive lock on the table of keys, and new requests queue up
 -- behind us while we wait for that lock. So this function normally takes the lock only if it is
@@ -20,6 +24,20 @@ DECLARE
   partition regclass;
   waits boolean;
   found_keys boolean;
+  -- An older snapshot or a policy could hide a row, which would then be dropped with the partition.
+  can_move boolean := current_setting('transaction_isolation') = 'read committed'
+    AND NOT row_security_active(keys)
+    AND (SELECT partdefid <> 0 FROM pg_partitioned_table WHERE partrelid = keys);
+  only_few_cases text := $query$
+    SELECT count(*) BETWEEN 1 AND 100
+      AND bool_and(expires_at = 'infinity' AND state = 'in_progress')
+    FROM (SELECT expires_at, state FROM %s ORDER BY expires_at LIMIT 101) AS first$query$;
+  moves boolean := false;
+  cases jsonb;
+  columns text := (
+    SELECT string_agg(quote_ident(attname), ', ')
+    FROM pg_attribute
+    WHERE attrelid = keys AND attnum > 0 AND NOT attisdropped AND attgenerated = '');
 BEGIN
   FOR partition IN
     SELECT oid
@@ -29,7 +47,10 @@ BEGIN
     WHERE inhparent = keys AND relkind = 'r' AND ends::uuid <= rpad(present, 32, '0')::uuid
     ORDER BY ends::uuid DESC
   LOOP
-    IF pg_relation_size(partition) = 0 THEN
+    IF can_move THEN
+      EXECUTE format(only_few_cases, partition) INTO moves;
+    END IF;
+    IF moves OR pg_relation_size(partition) = 0 THEN
       unused := unused || partition;
     END IF;
     EXIT WHEN cardinality(unused) = most_at_once;
@@ -53,6 +74,23 @@ BEGIN
       EXECUTE format('LOCK TABLE %s IN ACCESS EXCLUSIVE MODE', partition);
       -- Check again under the lock. A key goes to the partition of the time in its UUID, so a retry
       -- with an old key may have just added a row.
+      IF can_move THEN
+        EXECUTE format(only_few_cases, partition) INTO moves;
+      END IF;
+      IF moves THEN
+        SET CONSTRAINTS ALL IMMEDIATE; -- the cleanup runs as the owner, who cannot defer a check
+        -- A logical subscriber needs this DELETE, because it does not learn of the DROP.
+        EXECUTE format($query$
+          WITH moved AS (DELETE FROM %s RETURNING *)
+          SELECT jsonb_agg(moved.*) FROM moved$query$, partition)
+        INTO cases;
+        EXECUTE format('DROP TABLE %s', partition);
+        EXECUTE format($query$
+          INSERT INTO %1$s (%2$s) OVERRIDING SYSTEM VALUE
+          SELECT %2$s FROM jsonb_populate_recordset(NULL::%1$s, $1)$query$, keys, columns)
+        USING cases;
+        CONTINUE;
+      END IF;
       EXECUTE format('SELECT EXISTS (SELECT FROM %s)', partition)
       INTO found_keys;
       -- A key that the caller's snapshot does not see still shows in the size of the partition.

@@ -129,7 +129,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_lookup(text, text, text, boolean) IS
 
 COMMENT ON FUNCTION @extschema@.idempotency_open_cases() IS
 'Counts the keys whose outcome is unknown, and says how old the oldest is and when the first '
-'expires. Reads the whole table, on which its caller needs no privilege. '
+'expires (null if none does). Reads the whole table, on which its caller needs no privilege. '
 'Example: SELECT cases, oldest_age FROM idempotency_open_cases();';
 
 COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets(integer) IS

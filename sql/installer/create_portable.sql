@@ -7,7 +7,6 @@
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
-  settings regclass := to_regclass(home || '.idempotency_settings');
   -- These two queries get the schema as $1, and the objects that existed before this run as $2.
   strangers text := 'SELECT oid, xmin, object
     FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
@@ -28,16 +27,6 @@ BEGIN
     OR NOT current_setting('idempotency_migrate.replace')::boolean
   THEN
     RETURN;
-  END IF;
-
-  -- Refuse a table idempotency_settings that has other columns than ours. It belongs to the
-  -- application, and the installation would let every role read it.
-  IF settings IS NOT NULL AND '{name, value}' <> ARRAY(
-    SELECT attname FROM pg_attribute WHERE attrelid = settings AND attnum BETWEEN 1 AND 2
-    ORDER BY attnum)
-  THEN
-    RAISE duplicate_table USING MESSAGE = format('%s is not a table of pg_idempotency', settings),
-      HINT = 'Install in a schema of its own, which you choose with --schema.';
   END IF;
 
   -- An object that stays keeps its privileges, unless a restore has lost them. One that we create
@@ -68,11 +57,6 @@ BEGIN
       HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
         'has no such name. Choose it with --schema.');
   END;
-  IF settings IS NULL THEN -- the table is new
-    EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home)
-    USING to_regclass(home || '.idempotency_settings');
-    EXECUTE format('GRANT SELECT ON %s.idempotency_settings TO PUBLIC', home);
-  END IF;
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
     format('%s Installed build: %s',
       obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc'),

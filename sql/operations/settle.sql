@@ -160,7 +160,7 @@ BEGIN
     WHERE principal_id = $1 AND key = $2$query$, home)
   USING principal_id, key, '(settled) ' || held.action,
     response.response_status, response.response_body, resource_id,
-    greatest(held.expires_at, clock_timestamp() + make_interval(
+    greatest(nullif(held.expires_at, 'infinity'), clock_timestamp() + make_interval(
       secs => extract(epoch FROM (held.times ->> 'expires_at')::timestamptz - held.created_at)));
   EXECUTE format('SELECT %s.idempotency_keep_redirects($1, $2, $3)', home)
   USING to_regclass(home || '.idempotency_keys'), principal_id, key;
@@ -246,6 +246,7 @@ DECLARE
   held record;
   is_settled boolean;
   ttl interval;
+  case_ttl interval;
   keep_until timestamptz;
 BEGIN
   EXECUTE format('SELECT * FROM %s.idempotency_read_key($1, $2, $3, for_update => true)', home)
@@ -255,11 +256,9 @@ BEGIN
   IF is_settled THEN
     EXECUTE format($query$
       SELECT %1$s.idempotency_setting('key_ttl'::text),
-        greatest($1,
-          clock_timestamp() + %1$s.idempotency_setting('unknown_outcome_ttl'::text)::interval)
-      $query$, home)
-    INTO ttl, keep_until
-    USING held.expires_at;
+        nullif(%1$s.idempotency_setting('unknown_outcome_ttl'::text), 'never')$query$, home)
+    INTO ttl, case_ttl;
+    keep_until := greatest(held.expires_at, clock_timestamp() + coalesce(case_ttl, '1 day'));
     -- The response has overwritten the attempt's id and status, so the case gets a new id and a
     -- 500.
     EXECUTE format($query$
@@ -268,9 +267,9 @@ BEGIN
         resource_id = $5, expires_at = $6
       WHERE principal_id = $1 AND key = $2$query$, home)
     USING principal_id, key, substr(held.action, length('(settled) ') + 1),
-      jsonb_build_object(
-        'first_status', 500, 'keep_until', keep_until, 'expires_at', created_at + ttl),
-      gen_random_uuid(), keep_until;
+      jsonb_strip_nulls(jsonb_build_object('first_status', 500, 'keep_until', keep_until,
+        'expires_at', created_at + ttl, 'case_expires', case_ttl > '0')),
+      gen_random_uuid(), CASE WHEN case_ttl IS NULL THEN 'infinity' ELSE keep_until END;
     EXECUTE format('SELECT %s.idempotency_keep_redirects($1, $2, $3)', home)
     USING to_regclass(home || '.idempotency_keys'), principal_id, key;
   END IF;

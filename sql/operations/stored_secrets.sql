@@ -117,13 +117,15 @@ BEGIN
   END IF;
 
   -- Of a large table we search the keys that expire last, which are usually the latest. Random
-  -- pages add the routes with a shorter ttl. Both queries below have to see the same pages.
+  -- pages add the routes with a shorter ttl. Both queries below have to see the same pages. Open
+  -- cases would always be the last to expire, and have no response.
   SELECT sum(pg_relation_size(oid)) INTO table_bytes
   FROM pg_class
   WHERE oid = keys OR oid IN (SELECT relid FROM pg_partition_tree(keys));
   IF table_bytes > table_bytes_to_read THEN
     source := format($query$(
-      WITH last AS (SELECT %2$s FROM %1$s ORDER BY expires_at DESC LIMIT $1)
+      WITH last AS (
+        SELECT %2$s FROM %1$s WHERE expires_at < 'infinity' ORDER BY expires_at DESC LIMIT $1)
       TABLE last
       UNION ALL
       SELECT %2$s FROM %1$s TABLESAMPLE SYSTEM (%3$s) REPEATABLE (%4$s)

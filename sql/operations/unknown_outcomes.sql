@@ -108,7 +108,7 @@ SET jit = off
 AS $$
 BEGIN
   RETURN QUERY EXECUTE format($query$
-    SELECT count(*), $2 - min(created_at), min(expires_at)
+    SELECT count(*), $2 - min(created_at), nullif(min(expires_at), 'infinity')
     FROM (
       SELECT created_at, expires_at, (response_body ->> 'first_status')::integer AS first_status,
         (response_body ->> 'takeover_seconds')::integer * interval '1s' AS takeover_after
@@ -192,12 +192,14 @@ BEGIN
     USING home, listed.principal_id, listed.key;
     CONTINUE WHEN held.state IS DISTINCT FROM 'unknown';
     cases := cases + 1;
-    CONTINUE WHEN held.expires_at >= keep_until;
+    -- A case that never expires needs a later keep_until too, for the redirects that lead to it.
+    CONTINUE WHEN keep_until <= coalesce(
+      nullif(held.expires_at, 'infinity'), (held.times ->> 'keep_until')::timestamptz);
     EXECUTE format($query$
       UPDATE %s.idempotency_keys
       SET expires_at = $3, response_body = $4
       WHERE principal_id = $1 AND key = $2$query$, home)
-    USING listed.principal_id, listed.key, keep_until,
+    USING listed.principal_id, listed.key, greatest(held.expires_at, keep_until),
       held.times || jsonb_build_object('keep_until', keep_until);
     EXECUTE format('SELECT %s.idempotency_keep_redirects($1, $2, $3)', home)
     USING to_regclass(home || '.idempotency_keys'), listed.principal_id, listed.key;
@@ -208,5 +210,6 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases(interval) IS
-'Keeps each open case for at least `ttl` from now, and returns their number. Reads the whole '
+'Keeps each open case, and the stored redirects that led to it, for at least `ttl` from now. '
+'Returns the number of cases, which expire only if `unknown_outcome_ttl` is set. Reads the whole '
 'table. Example: SELECT idempotency_prolong_cases(''30 days'');';

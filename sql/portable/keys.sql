@@ -84,6 +84,7 @@ DECLARE
   has_steps boolean;
   status smallint := '0';
   keep_until timestamptz;
+  case_ttl interval;
   takeover_seconds integer;
   times jsonb;
   wait_timeout text;
@@ -164,10 +165,11 @@ BEGIN
   END IF;
   IF attempt IS NOT NULL THEN
     takeover_seconds := @extschema@.idempotency_takeover_seconds();
-    keep_until := greatest(ends_at, called_at + make_interval(secs => takeover_seconds
-      + extract(
-        epoch FROM @extschema@.idempotency_setting('unknown_outcome_ttl'::text)::interval)));
-    times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until, 'takeover_seconds', takeover_seconds);
+    case_ttl := nullif(@extschema@.idempotency_setting('unknown_outcome_ttl'::text), 'never');
+    keep_until := greatest(ends_at, called_at + make_interval(
+      secs => takeover_seconds + extract(epoch FROM coalesce(case_ttl, '1 day'))));
+    times := jsonb_strip_nulls(jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until,
+      'takeover_seconds', takeover_seconds, 'case_expires', case_ttl > '0'));
     status := @STATUS_UNMARKED@;
   END IF;
 

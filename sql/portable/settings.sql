@@ -6,16 +6,12 @@ CREATE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUAGE sql STAB
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
 CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "@version@" CHECK (true);
 
--- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
-CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
-GRANT SELECT ON @extschema@.idempotency_settings TO PUBLIC;
-
 CREATE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
     "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min",
-    "bookkeeping_tables": "", "unknown_outcome_ttl": "1d"}';
+    "bookkeeping_tables": "", "unknown_outcome_ttl": "never"}';
   value text := nullif(current_setting(setting, true), '');
   -- The session has the library of the extension if the server preloads it, or from before a switch.
   -- That library brings defaults of its own, and refuses the settings of later versions.
@@ -53,8 +49,8 @@ BEGIN
         value := CASE WHEN value::boolean THEN 'on' ELSE 'off' END;
         is_valid := true;
       ELSE
-        IF name = 'idle_timeout' AND lower(value) = 'off' THEN
-          RETURN set_config('idempotency_valid.' || name, 'off', false);
+        IF (name, lower(value)) IN (('idle_timeout', 'off'), ('unknown_outcome_ttl', 'never')) THEN
+          RETURN set_config('idempotency_valid.' || name, lower(value), false);
         ELSIF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
           value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
         END IF;
@@ -69,7 +65,7 @@ BEGIN
       DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
-        WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries' WHEN 'unknown_outcome_ttl' THEN 'a duration of at least one day'
+        WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries' WHEN 'unknown_outcome_ttl' THEN 'never, or a duration of at least one day'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
       HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
         '@extschema@', name, defaults ->> name);

@@ -1,6 +1,7 @@
 -- The start of the SQL-only installation. It creates the tables before the functions, because it
 -- puts a trigger on the table of keys.
 SELECT @extschema@.idempotency_install_tables('@extschema@'::regnamespace);
+SELECT @extschema@.idempotency_install_settings('@extschema@'::regnamespace);
 SET LOCAL client_min_messages = warning; -- only now, so that the notice about pg_dump is shown
 
 DO $$

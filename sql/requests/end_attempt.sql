@@ -199,7 +199,10 @@ BEGIN
   INTO times
   USING principal, id;
   expiry := CASE change
-    WHEN 'keep_unknown' THEN (times ->> 'keep_until')::timestamptz
+    WHEN 'keep_unknown' THEN CASE
+      WHEN times ? 'case_expires' THEN (times ->> 'keep_until')::timestamptz
+      ELSE 'infinity'
+    END
     -- No operator has to look at this key, so it expires with its ttl, but not within 24 hours.
     WHEN 'keep_finished' THEN least((times ->> 'keep_until')::timestamptz,
       greatest((times ->> 'expires_at')::timestamptz, clock_timestamp() + interval '24 hours'))

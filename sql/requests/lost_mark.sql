@@ -18,7 +18,7 @@ DECLARE
   -- created_at. The new case gets another one, so that a repeated release leaves it alone.
   claimed_at timestamptz := (claim ->> 'created_at')::timestamptz + interval '1 microsecond';
   ttl interval;
-  unknown_outcome_ttl interval;
+  case_ttl interval;
   expiry timestamptz;
   keep_until timestamptz;
   body jsonb;
@@ -26,13 +26,15 @@ DECLARE
 BEGIN
   EXECUTE format($query$
     SELECT coalesce($1, %1$s.idempotency_setting('key_ttl'::text)),
-      %1$s.idempotency_setting('unknown_outcome_ttl'::text)$query$, home)
-  INTO ttl, unknown_outcome_ttl
+      nullif(%1$s.idempotency_setting('unknown_outcome_ttl'::text), 'never')$query$, home)
+  INTO ttl, case_ttl
   USING claim ->> 'ttl';
   expiry := (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC';
   keep_until := greatest(expiry, claimed_at + make_interval(
-    secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
-  body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
+    secs => (claim ->> 'takeover_seconds')::integer
+      + extract(epoch FROM coalesce(case_ttl, '1 day'))));
+  body := jsonb_strip_nulls(jsonb_build_object('first_status', 500, 'keep_until', keep_until,
+    'expires_at', expiry, 'case_expires', case_ttl > '0'));
 
   -- Store the key as an unknown outcome, which is a marked row. The row gets a new
   -- attempt id, or a repeated idempotency_close would think that this attempt still had its mark.
@@ -48,7 +50,8 @@ BEGIN
       expires_at = $8
     WHERE k.state = 'in_progress' AND k.response_status = @STATUS_UNMARKED@$query$, keys)
   USING principal, id, claim ->> 'action', decode(claim ->> 'fingerprint', 'hex'),
-    body, gen_random_uuid(), claimed_at, keep_until;
+    body, gen_random_uuid(), claimed_at,
+    CASE WHEN case_ttl IS NULL THEN 'infinity' ELSE keep_until END;
   EXECUTE format('SELECT created_at = $3 FROM %s WHERE principal_id = $1 AND key = $2', keys)
   INTO is_ours
   USING principal, id, claimed_at;

@@ -8,11 +8,14 @@
 --   response_body    expires_at        when a stored response will expire, by its ttl
 --                    keep_until        how long the row stays if it gets no response
 --                    takeover_seconds  takeover_after of the session that claimed it, if recorded
+--                    case_expires      present if unknown_outcome_ttl had a limit at the claim
 --                    first_status      the status of an unstored response that ended the attempt
 --
 -- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
 -- So a new row expires at keep_until, which is no earlier than the time of the claim plus
--- takeover_after plus unknown_outcome_ttl. The last of these settings is at least a day.
+-- takeover_after plus unknown_outcome_ttl. The last of these settings is at least a day, and counts
+-- as a day here if it is never. The mark sets the column expires_at to infinity, unless the row has
+-- case_expires. Whatever ends the attempt without an open case gives the row a finite expiry again.
 --
 -- The extension and the SQL-only installation share these functions, which run with the privileges
 -- of the calling role. Their statements are planned anew in each call, which is too slow for the

@@ -74,7 +74,11 @@ DECLARE
   expiry timestamptz;
   kept bigint;
 BEGIN
-  EXECUTE format('SELECT expires_at FROM %s WHERE principal_id = $1 AND key = $2', keys)
+  -- A redirect never takes over an infinite expiry, because nothing would shorten it again.
+  EXECUTE format($query$
+    SELECT coalesce(nullif(expires_at, 'infinity'), (response_body ->> 'keep_until')::timestamptz)
+    FROM %s
+    WHERE principal_id = $1 AND key = $2$query$, keys)
   INTO expiry
   USING principal, id;
   LOOP

@@ -58,7 +58,7 @@ SELECT left(ticket(1), 9) AS expired_but_still_there;
 SELECT try($$SELECT idempotency_lookup('', 'a')$$), try($$SELECT idempotency_lookup('42', NULL)$$) LIKE '22004%';
 
 -- The count has the keys of the list.
-SELECT cases, cases = (SELECT count(*) FROM idempotency_unknown_outcomes()), oldest_age BETWEEN '6 minutes' AND '1 hour', first_expiry > now() + interval '23 hours'
+SELECT cases, cases = (SELECT count(*) FROM idempotency_unknown_outcomes()), oldest_age BETWEEN '6 minutes' AND '1 hour', first_expiry IS NULL
 FROM idempotency_open_cases();
 
 -- Support staff can look a request up, and do nothing else. A monitoring role can count. No policy hides a key from either.

@@ -35,7 +35,7 @@ SELECT next, convert_from(body, 'UTF8')::jsonb - 'detail'
 FROM idempotency_close(current_setting('test.claim')::json, '{"status": 201, "marked": true}');
 SET client_min_messages = error;
 SELECT key, action, first_status FROM idempotency_unknown_outcomes();
-SELECT expires_at - created_at FROM idempotency_keys;
+SELECT expires_at, (response_body ->> 'expires_at')::timestamptz - created_at FROM idempotency_keys;
 SELECT attempt(2, 22, word => 'y'), open(2), try($$SELECT mark(2, 21)$$) LIKE 'IK008%';
 SELECT idempotency_release('00000000-0000-7000-8000-000000000001', key(2)), attempt(2, 22);
 

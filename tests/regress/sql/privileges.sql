@@ -97,7 +97,7 @@ FROM attempts ORDER BY number;
 \a \t
 -- Nothing that the extension made is missing from the list.
 SELECT objid::regprocedure FROM pg_depend JOIN pg_extension ON pg_extension.oid = refobjid
-WHERE extname = 'pg_idempotency' AND classid = 'pg_proc'::regclass AND objid::regproc::text !~ '^idempotency_(maintain_partition|drop_partitions|install)'
+WHERE extname = 'pg_idempotency' AND classid = 'pg_proc'::regclass AND objid::regproc::text !~ '^idempotency_(maintain_partition|drop_partitions|run_as_owner|store_setting|install)'
 AND NOT EXISTS (SELECT FROM attempts JOIN pg_proc ON pg_proc.oid = objid WHERE strpos(statement, proname || '(') > 0);
 -- EXECUTE without the table: an error that tells nothing of the key.
 GRANT EXECUTE ON FUNCTION idempotency_begin TO regress_nobody;

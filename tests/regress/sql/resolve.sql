@@ -46,6 +46,7 @@ DELETE FROM idempotency_keys;
 CREATE FUNCTION let_pass(duration interval) RETURNS void LANGUAGE sql AS $$
   UPDATE idempotency_keys SET created_at = created_at - duration, expires_at = expires_at - duration
 $$;
+SET idempotency.unknown_outcome_ttl = '1 day';
 SELECT fail(1);
 SET idempotency.unknown_outcome_ttl = '30 days';
 SELECT fail(2), attempt(3, 1), mark(3, 1), attempt(4, 1), mark(4, 1), end_attempt(1, 201) LIKE 'stored%';
