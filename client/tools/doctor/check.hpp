@@ -30,6 +30,7 @@ enum class Needs {
     local_table,  ///< one whose rows are on this server
     citus,        ///< and the table, whether Citus manages it or not
     bookkeeping,  ///< that setting, which an outdated installation lacks, and the table
+    purposes,     ///< idempotency_install_purposes, which an outdated installation lacks, and the table
     reports,      ///< idempotency_open_cases, idempotency_stored_secrets, and the table
 };
 

@@ -48,12 +48,6 @@ def request(user: str, expected: str) -> str:
     END $$"""
 
 
-def application(name: str) -> str:
-    return rf"""CREATE ROLE {name}_app LOGIN; CREATE DATABASE {name};
-        \connect {name}
-        CREATE TABLE posts (); GRANT ALL ON posts TO {name}_app;"""
-
-
 KEYS = "idempotency.idempotency_keys"
 ALTER = f"ALTER TABLE {KEYS}"
 CRON = "\\connect postgres\n"
@@ -62,21 +56,20 @@ OTHER_JOB = "SELECT cron.schedule_in_database('report', '@daily', 'SELECT', 'sho
 SETUP = "sudo -u postgres pg_idempotency setup"
 WRONG_PASSWORD = "ALTER ROLE shop_cleaner PASSWORD 'other'"
 OWNER = "'host=localhost dbname=shop user=shop_owner'"
-INSTALL = "psql shop -c 'SELECT idempotency.idempotency_install()'"
 REPLAY = request("first", "reply.status = 201")
 EMPTY = "DROP SCHEMA idempotency CASCADE;"
 NOTHING = r"\A\Z"  # a healthy server that only looks like a faulty one
-MANY_LOGINS = """CREATE ROLE staff; GRANT CONNECT ON DATABASE shop TO staff, idempotency_app;
+MANY_LOGINS = """CREATE ROLE staff; CREATE ROLE tenants;
+    SELECT idempotency.idempotency_grant('tenants');
+    GRANT CONNECT ON DATABASE shop TO staff, tenants;
     DO $$ BEGIN FOR n IN 1..4000 LOOP
-      EXECUTE format('CREATE USER tenant_%s IN ROLE idempotency_app', n);
+      EXECUTE format('CREATE USER tenant_%s IN ROLE tenants', n);
       EXECUTE format('CREATE USER person_%s IN ROLE staff', n);
     END LOOP; END $$"""
-WITHOUT_BACKUP = "ALTER ROLE backup NOBYPASSRLS;\n"
-NO_ACL = typed("production-dump") + "$ dropdb shop\n"
-NO_ACL += typed("production-restore").replace("pg_restore", "pg_restore --no-acl")
-SHARED = f"""GRANT CONNECT ON DATABASE shop TO PUBLIC; REVOKE ALL ON DATABASE shop FROM backup;
-    {application("wiki")} {application("blog")} GRANT idempotency_app TO blog_app;
-    CREATE EXTENSION pg_idempotency; SELECT idempotency_install()"""
+RESTORE = typed("production-dump") + "$ dropdb shop\n" + typed("production-restore")
+NO_ACL = RESTORE.replace("pg_restore", "pg_restore --no-acl")
+NO_OWNER = RESTORE.replace("pg_restore", "pg_restore --no-owner")
+GRANTS = f"{example('access')} {example('setup-cron-owner')}"
 OLD_EXTENSION = """DROP EXTENSION pg_idempotency;
     CREATE EXTENSION pg_idempotency SCHEMA idempotency;
     SELECT idempotency.idempotency_install();
@@ -93,14 +86,6 @@ DAMAGED_TABLE = f"""{ALTER} SET UNLOGGED, ALTER response_status TYPE int, ALTER 
     DROP INDEX {KEYS}_expires_at_idx"""
 NEGLECTED_TABLE = f"""{ALTER} DISABLE TRIGGER ALL, SET (autovacuum_enabled = off);
     UPDATE pg_index SET indisvalid = false WHERE indexrelid = '{KEYS}_expires_at_idx'::regclass"""
-EXPOSED = f"""ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO support;
-    ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON ROUTINES TO support;
-    GRANT SELECT ON {KEYS} TO support;
-    GRANT EXECUTE ON ROUTINE idempotency.idempotency_cleanup TO support;
-    ALTER SCHEMA idempotency OWNER TO shop_owner;
-    COMMENT ON TABLE idempotency.principals IS NULL;
-    ALTER TABLE idempotency.principals DROP CONSTRAINT made_by_pg_idempotency"""
-EXPOSURES = "give support access & let support call & own code & get a 401"
 TRIGGER_OF_THE_SERVICE = f"""GRANT ALL ON ALL TABLES IN SCHEMA idempotency TO shop_app;
     CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''refused''; END';
     ALTER FUNCTION refuse OWNER TO shop_app;
@@ -115,7 +100,8 @@ OLD_KEY_AND_SECRET = f"""INSERT INTO {KEYS} (principal_id, key, action, request_
     FROM idempotency.principals, unnest(ARRAY[-2, 1]) AS days"""
 EMPTY_PARTITIONS = rf"""{typed("partition-the-keys")} DROP TABLE {KEYS}_first;
     SELECT format('CREATE TABLE {KEYS}_%s PARTITION OF {KEYS} FOR VALUES FROM (%L) TO (%L)',
-      n, rpad('019' || n, 32, '0'), rpad('019' || n, 32, 'f'))
+      n, rpad('019' || n, 32, '0'), rpad('019' || n, 32, 'f')),
+      format('ALTER TABLE {KEYS}_%s OWNER TO idempotency_owner', n)
     FROM generate_series(11, 22) AS n \gexec"""
 
 OF_THE_DOCTOR = {
@@ -130,38 +116,23 @@ OF_THE_DOCTOR = {
         DAMAGED_TABLE,
     ),
     "neglected-table": Fault("are disabled & autovacuum is off & is not valid", NEGLECTED_TABLE),
-    "exposed": Fault(EXPOSURES, EXPOSED),
+    "no-owner": Fault("critical a superuser owns", NO_OWNER, BOTH),
+    "owner-role": Fault(
+        "critical .*the member support, the right LOGIN",
+        "GRANT idempotency_owner TO support; ALTER ROLE idempotency_owner LOGIN",
+    ),
     "trigger": Fault("may create triggers & a function of shop_app", TRIGGER_OF_THE_SERVICE, BOTH),
-    "service": Fault(
-        "critical .*app lacks & may not connect",
-        f"REVOKE ALL ON {KEYS} FROM idempotency_app; REVOKE ALL ON DATABASE shop FROM shop_app",
-        decision="GRANT CONNECT ON DATABASE shop TO shop_app",
-    ),
-    "no-inherit": Fault(
-        "does not inherit",
-        """REVOKE idempotency_app FROM shop_app; ALTER ROLE shop_app NOINHERIT;
-        GRANT idempotency_app TO shop_app""",
-        decision="""REVOKE idempotency_app FROM shop_app; ALTER ROLE shop_app INHERIT;
-        GRANT idempotency_app TO shop_app""",
-    ),
-    "no-role": Fault("warning .*worker is missing", "ALTER ROLE idempotency_worker RENAME TO old"),
-    "shared-server": Fault("other databases .*: blog_app", SHARED),
+    "service": Fault("critical shop_app lacks", f"REVOKE UPDATE ON {KEYS} FROM shop_app", BOTH),
     "public": Fault("critical PUBLIC has", f"GRANT ALL ON {KEYS} TO PUBLIC"),
-    "no-acl": Fault("lacks", WITHOUT_BACKUP + NO_ACL, BOTH, "monitor pg_monitor"),
-    "superuser-dumps": Fault(
-        NOTHING, f"{WITHOUT_BACKUP} REVOKE ALL ON {KEYS} FROM pg_database_owner", lost="dump"
+    "no-acl": Fault(
+        "critical .*no grants at all", NO_ACL, BOTH, "monitor pg_monitor", decision=GRANTS
     ),
+    "superuser-dumps": Fault(NOTHING, f"REVOKE ALL ON {KEYS} FROM pg_database_owner"),
     "many-logins": Fault(NOTHING, MANY_LOGINS),
-    "no-acl-installed": Fault(
-        "PUBLIC has",
-        NO_ACL + typed("sql-only-check") + "GRANT USAGE ON SCHEMA idempotency TO PUBLIC",
-        SQL_ONLY,
-        "monitor",
-    ),
     "no-policy": Fault("critical .*no policy", f"{ALTER} ENABLE ROW LEVEL SECURITY", lost="dump"),
     "forced": Fault(
         "critical .*from the cleanup & critical .*their owner & -- .*CREATE POLICY reports",
-        FORCED,
+        FORCED + f"ALTER POLICY own_keys ON {KEYS} TO shop_app",
         SQL_ONLY,
         f"dump {REPORTS}",
     ),
@@ -176,7 +147,8 @@ OF_THE_DOCTOR = {
     ),
     "no-cron": Fault(
         "not created in postgres",
-        f"{CRON} DROP EXTENSION pg_cron; DROP OWNED BY shop_cleaner; DROP ROLE shop_cleaner",
+        f"{CRON} DROP EXTENSION pg_cron; DROP OWNED BY shop_cleaner;\n"
+        "\\connect shop\nDROP OWNED BY shop_cleaner; DROP ROLE shop_cleaner",
         decision=CRON + OTHER_JOB,
     ),
     "cron-not-created": Fault(
@@ -197,7 +169,11 @@ OF_THE_DOCTOR = {
     ),
     "job-password": Fault(rf"connection failed & 'localhost', port \d+ & {SETUP}", WRONG_PASSWORD),
     "job-password-of-the-owner": Fault("connection failed & .pgpass.new", WRONG_PASSWORD, SQL_ONLY),
-    "job-privilege": Fault("failed", "REVOKE idempotency_worker FROM shop_cleaner"),
+    "job-privilege": Fault(
+        "may not run the cleanup",
+        "REVOKE ALL ON ROUTINE idempotency.idempotency_cleanup FROM shop_cleaner",
+        BOTH,
+    ),
     "job-superuser": Fault(
         "as the superuser",
         f"""ALTER SCHEMA idempotency OWNER TO postgres;  -- shop_owner keeps the procedure
@@ -214,20 +190,6 @@ OF_THE_DOCTOR = {
 }
 
 OF_HINTS = {
-    "exposed-hint": Fault(EXPOSURES, EXPOSED, said_by=INSTALL),
-    "dump-hint": Fault(
-        "pg_dump now fails",
-        EMPTY,
-        lost="replay monitor",
-        said_by="migrations/migrate portable dbname=shop --schema idempotency",
-    ),
-    "refused-grant-hint": Fault(
-        "run this GRANT",
-        f"REVOKE DELETE ON {KEYS} FROM idempotency_app",
-        said_by=as_role("shop_app", "SELECT idempotency.idempotency_install()"),
-        hint="you may not grant (.*)",
-        typed_as="GRANT {}",
-    ),
     "install-hint": Fault(
         "is missing", f"DROP TABLE {KEYS}", lost="replay", said_by=as_role("shop_app", REPLAY)
     ),
@@ -252,7 +214,7 @@ OF_HINTS = {
         "has version 1.9", OLD_EXTENSION, lost="monitor", said_by=f"migrations/migrate up {OWNER}"
     ),
     "forced-hint": Fault(
-        "POLICY expired_keys & POLICY reports & GRANT idempotency_app",
+        "POLICY expired_keys & POLICY reports",
         FORCED,
         SQL_ONLY,
         "dump",
@@ -305,12 +267,12 @@ OF_LIBRARIES = {
         hint="(install.sql)",
         typed_as="$ psql -1 -v ON_ERROR_STOP=1 -f {} " + OWNER,
     ),
-    "membership": Fault(
+    "no-access": Fault(
         "may not use pg_idempotency",
-        "REVOKE idempotency_app FROM shop_app",
-        said_by=f"cat '{ROOT}/client/src/log_text.cpp'",
-        hint='administrator: (.*) "',
-        typed_as="{} shop_app",
+        f"REVOKE ALL ON {KEYS} FROM shop_app",
+        said_by="/usr/bin/python3 -c 'from pg_idempotency._base.failure import MissingGrant\n"
+        """print(MissingGrant("shop_app", "idempotency", "permission denied"))'""",
+        hint="administrator: (.*)",
     ),
 }
 FAULTS = OF_THE_DOCTOR | OF_HINTS | OF_LIBRARIES
@@ -318,9 +280,9 @@ FAULTS = OF_THE_DOCTOR | OF_HINTS | OF_LIBRARIES
 # A run takes seconds, so these rows of the doctor, which do not affect each other, share one.
 TOGETHER = [
     ("neglected-table", "public", "settings", "job-login"),
-    ("service", "job-off"),
-    ("no-inherit", "orphan", "no-policy"),
-    ("exposed", "job-privilege"),
+    ("owner-role", "job-off"),
+    ("orphan", "no-policy"),
+    ("service", "job-privilege"),
     ("partitions", "no-cron"),
 ]
 

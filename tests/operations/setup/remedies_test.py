@@ -30,25 +30,20 @@ PROBES = {
     "pg_monitor": ("exporter", example("production-open-cases")),
 }
 TEMPLATES = "data/base/1 data/base/4"  # half of the files, which no row changes
-LOGINS = "shop_app, shop_cleaner, backup, support, monitor, exporter"
 
 
 def type_lines(shop: Shop, text: str) -> None:
-    """Also types the grant for pg_dump, if an installation asks for it."""
     role = "shop_owner" if "-- Log in as shop_owner" in text else SUPERUSER
     variables = f"CONNINFO=dbname=shop OWNER_CONNINFO={OWNER}; "
     for number, part in enumerate(re.split(r"(?m)^ *\$ (.*)$", text)):
         if number % 2:
             command = re.sub(r"\S*/(?=migrations/)", "", part)
             if SETUP in command:
-                said = with_jobs(shop, command)
+                with_jobs(shop, command)
             else:
-                said = shop.shell(SUPERUSER, variables + command)
+                shop.shell(SUPERUSER, variables + command)
         elif part.strip():
-            said = shop.psql(role, part.replace("<logins>", LOGINS))
-        else:
-            continue
-        type_lines(shop, "".join(re.findall("makes your backups, run: (.*)", said)))
+            shop.psql(role, part)
 
 
 def findings(shop: Shop, role: str = SUPERUSER) -> list[dict[str, Any]]:
@@ -84,10 +79,6 @@ def broken_probes(shop: Shop) -> dict[str, str]:
             broken[name] = str(error)
     if said := shop.shell(SUPERUSER, example("production-dump").strip() + " || true"):
         broken["dump"] = said
-    strangers = """SELECT rolname FROM pg_roles
-        WHERE rolname ~ '^(blog|wiki)' AND has_database_privilege(oid, 'shop', 'CONNECT')"""
-    if admitted := shop.sql(SUPERUSER, strangers):
-        broken["strangers"] = str(admitted)
     return broken
 
 
@@ -107,8 +98,9 @@ def while_stopped(shop: Shop, command: str, mode: str = "fast") -> None:
 def set_up(shop: Shop, way: str) -> None:
     """Follows the manual, and adds other logins, another job and a stored response."""
     shop.create_database()
-    for step in ["extension", "cron"] if way == "extension" else ["roles", "sql-only", "cron"]:
-        shop.shell(SUPERUSER, example(f"setup-{step}"))
+    shop.shell(SUPERUSER, example(f"setup-{way}") + example("setup-cron"))
+    if way == "sql-only":
+        shop.psql("shop_owner", example("setup-cron-owner"))
     monitor = example("production-monitor-role")
     support = monitor.replace("monitor", "support").replace("open_cases", "lookup")
     exporter = example("monitoring-role").replace("doctor", "exporter")

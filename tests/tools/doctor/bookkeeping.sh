@@ -8,11 +8,12 @@ right_list() {                                                                  
   test_that "$database:_$1" is_ok bookkeeping
 }
 
-sql postgres 'CREATE ROLE keeper LOGIN IN ROLE idempotency_app'
+sql postgres 'CREATE ROLE keeper LOGIN'
 for installation in up portable; do
   database=books_$installation
   sql postgres "CREATE DATABASE $database"
   migrations/migrate $installation "$(conninfo)" >/dev/null
+  sql "$database" "SELECT FROM idempotency_grant('keeper')"
   sql "$database" 'CREATE TABLE audit ()' 'CREATE TABLE "AuditLog" ()' 'CREATE VIEW recent AS TABLE audit' \
     'CREATE TABLE visits (day date) PARTITION BY RANGE (day)' 'CREATE SCHEMA "The cache" CREATE TABLE entries ()' \
     'CREATE SCHEMA keeper CREATE TABLE own ()' 'CREATE SCHEMA a CREATE TABLE log ()' 'CREATE SCHEMA b CREATE TABLE log ()'

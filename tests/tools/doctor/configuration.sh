@@ -3,39 +3,27 @@
 # shellcheck shell=bash
 
 database=postgres
-fault the_application_lacks_a_function critical grants 'idempotency_app lacks EXECUTE on ROUTINE public.idempotency_complete' \
-  'REVOKE ALL ON FUNCTION idempotency_complete FROM idempotency_app'
-fault the_worker_lacks_grants warning grants 'idempotency_worker lacks EXECUTE on ROUTINE public.idempotency_cleanup(integer), SELECT on TABLE public.idempotency_waiting' \
-  'REVOKE ALL ON PROCEDURE idempotency_cleanup FROM idempotency_worker; REVOKE ALL ON idempotency_waiting FROM idempotency_worker'
+sql postgres 'CREATE ROLE api LOGIN' "SELECT FROM idempotency_grant('api')"
+fault a_service_lacks_a_privilege critical grants 'api lacks DELETE on public.idempotency_keys' 'REVOKE DELETE ON idempotency_keys FROM api'
 fault everybody_reads_a_column critical grants 'PUBLIC has SELECT on TABLE public.idempotency_keys' 'GRANT SELECT (response_body) ON idempotency_keys TO PUBLIC'
 fault everybody_calls_a_function warning grants 'PUBLIC has EXECUTE on ROUTINE public.idempotency_stats' 'GRANT EXECUTE ON FUNCTION idempotency_stats TO PUBLIC'
-sql postgres 'CREATE ROLE api' 'GRANT SELECT ON idempotency_keys TO api'
-test_that other_roles_with_privileges_are_listed ends_with 0 'ok  *grants .*other roles with privileges on the keys: api$' diagnose
-sql postgres 'DROP OWNED BY api' 'CREATE DATABASE in_partitions'
-database=in_partitions
-{ migrate && migrate migrations/partitioned; } >/dev/null
-fault default_privileges_open_a_partition warning grants 'default privileges give api access to public.idempotency_keys_default' \
-  'ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO api; GRANT SELECT ON idempotency_keys_default TO api'
-database=postgres
-sql postgres 'DROP DATABASE in_partitions' 'DROP ROLE api'
+test_that the_readers_are_listed ends_with 0 'ok  *grants .*besides superusers: api, postgres_cleaner2$' diagnose_only grants
+sql postgres 'DROP OWNED BY api' 'DROP ROLE api'
 
 # The role of the service has installed the SQL-only functions, as the packages do.
-sql postgres 'CREATE ROLE service LOGIN' 'CREATE ROLE api' 'CREATE DATABASE of_the_service OWNER service'
+sql postgres 'CREATE ROLE service LOGIN' 'CREATE DATABASE of_the_service OWNER service'
 database=of_the_service
 migrations/migrate portable "$(role=service conninfo)" >/dev/null
 finds_and_mends() { ends_with "$1" "$2" diagnose_only "$3" && mends "$3"; } # STATUS PATTERN CHECK
 sql "$database" 'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY' \
-  "CREATE POLICY own_keys ON idempotency_keys TO idempotency_app USING (principal_id = nullif(current_setting('app.principal', true), '')::uuid)"
+  "CREATE POLICY own_keys ON idempotency_keys USING (principal_id = nullif(current_setting('app.principal', true), '')::uuid)"
 test_that policies_have_no_effect_on_the_owner ends_with 1 'warning  row_security .*no effect on service' diagnose_only row_security
-sql "$database" "SELECT idempotency_configure('key_ttl', '7 days')" 'REVOKE ALL ON idempotency_settings FROM PUBLIC' >/dev/null
-test_that a_restore_has_lost_the_grant_on_the_settings finds_and_mends 2 'critical grants .*lacks SELECT on TABLE public.idempotency_settings' grants
+sql "$database" "SELECT idempotency_configure('key_ttl', '7 days')" >/dev/null
 test_that the_configured_ttl_is_shown ends_with 0 'ok  *settings .*key_ttl 7 days' diagnose_only settings
 sql "$database" 'GRANT EXECUTE ON FUNCTION idempotency_delete_expired TO PUBLIC'
 test_that everybody_deletes_expired_keys finds_and_mends 1 'warning  grants .*PUBLIC has EXECUTE on ROUTINE public.idempotency_delete_expired' grants
-sql "$database" 'GRANT EXECUTE ON FUNCTION idempotency_delete_expired TO api'
-test_that other_roles_that_run_the_cleanup_are_listed ends_with 0 'other roles that can run the cleanup: api$' diagnose_only grants
 database=postgres
-sql postgres 'DROP DATABASE of_the_service' 'DROP ROLE service, api'
+sql postgres 'DROP DATABASE of_the_service' 'DROP ROLE service'
 
 sql postgres 'CREATE ROLE "the app"'
 fault a_format_that_is_none_for_a_role critical settings 'set for ROLE "the app": .*"uuid4".* It must be uuidv7, uuid or text' \
@@ -65,8 +53,8 @@ off autovacuum 1 'warning  vacuum .*autovacuum is off' vacuum
 fault commits_of_the_database_do_not_wait warning durability 'synchronous_commit is off for DATABASE postgres' 'ALTER DATABASE postgres SET synchronous_commit = off'
 sql postgres 'ALTER ROLE "the app" SET synchronous_commit = off'
 test_that a_role_without_keys_may_do_that is_ok durability
-fault commits_of_the_application_do_not_wait warning durability 'synchronous_commit is off for ROLE "the app"' 'GRANT idempotency_app TO "the app"'
-sql postgres 'DROP ROLE "the app"'
+fault commits_of_the_application_do_not_wait warning durability 'synchronous_commit is off for ROLE "the app"' "SELECT FROM idempotency_grant('\"the app\"')"
+sql postgres 'DROP OWNED BY "the app"' 'DROP ROLE "the app"'
 
 # Triggers.
 fault deleted_principals_keep_their_keys warning triggers 'triggers of public.principals are disabled' 'ALTER TABLE principals DISABLE TRIGGER ALL'
@@ -89,7 +77,7 @@ role=monitor
 test_that a_role_without_rights_is_told_what_it_lacks ends_with 3 'GRANT SELECT ON public.idempotency_waiting TO monitor;' diagnose
 test_that it_gets_there_by_typing_what_it_says gets_there
 test_that it_does_not_see_the_responses [ "$(sql postgres "SELECT has_column_privilege('monitor', 'idempotency_keys', 'response_body', 'SELECT')")" = f ]
-sql postgres 'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY' 'REVOKE idempotency_worker FROM monitor'
+sql postgres 'ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY'
 test_that hidden_rows_are_unknown ends_with 3 'unknown  expired .*row-level security hides rows' diagnose_only expired
 test_that hidden_rows_are_shown_by_what_it_says mends expired
 sql postgres 'ALTER TABLE idempotency_keys DISABLE ROW LEVEL SECURITY'
@@ -98,13 +86,13 @@ sql postgres 'ALTER FUNCTION idempotency_stats RENAME TO stats' "CREATE FUNCTION
 test_that keys_that_were_not_counted_are_unknown ends_with 3 'unknown  expired .*could not be counted' diagnose_only expired
 sql postgres 'DROP FUNCTION idempotency_stats' 'ALTER FUNCTION stats RENAME TO idempotency_stats'
 database=shop
-test_that where_pg_cron_is_takes_a_right ends_with 3 'unknown  cleanup_job .*cron.database_name' diagnose
-test_that it_finds_pg_cron_elsewhere_by_typing_what_it_says mends cleanup_job
-test_that what_it_may_not_read_there_stays_unknown ends_with 3 'ok  *cleanup_job .*idempotency_cleanup shop' diagnose
+sql postgres 'REVOKE pg_monitor FROM monitor'
+test_that it_finds_pg_cron_elsewhere_without_pg_monitor ends_with 0 'ok  *cleanup_job .*idempotency_cleanup shop' diagnose_only cleanup_job
 sql postgres 'REVOKE CONNECT ON DATABASE postgres FROM PUBLIC'
 test_that a_database_that_it_may_not_enter_is_unknown ends_with 3 'unknown  cleanup_job .*in the database postgres.*permission denied.*CONNECT' diagnose
 sql postgres 'GRANT CONNECT ON DATABASE postgres TO PUBLIC'
 database=apart
+sql apart 'REVOKE USAGE ON SCHEMA "Key store" FROM PUBLIC'
 test_that a_schema_that_it_may_not_use_is_unknown ends_with 3 'unknown  extension .*which this role may not use' diagnose
 test_that it_may_use_it_by_typing_what_it_says mends extension
 unset role

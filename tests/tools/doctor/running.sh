@@ -83,7 +83,7 @@ SQL
 "$(cat "$cluster/bindir")/pgbench" --no-vacuum --client 4 --transactions 1000000000 --file "$work/request.sql" "$(conninfo)" >"$work/load" 2>&1 &
 load=$!
 becomes t postgres 'SELECT count(*) > 1000 FROM idempotency_keys'
-test_that ordinary_load_is_no_fault ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 21 ok' diagnose
+test_that ordinary_load_is_no_fault ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 22 ok' diagnose
 test_that requests_went_on_meanwhile kill -0 "$load"
 kill "$load"
 wait "$load" || true
@@ -92,11 +92,12 @@ sql postgres 'DELETE FROM idempotency_keys' 'VACUUM idempotency_keys'
 
 # Jobs of pg_cron.
 sql postgres 'CREATE ROLE cleaner LOGIN' "UPDATE cron.job SET username = 'cleaner' WHERE jobname = 'idempotency_cleanup postgres'"
-test_that a_job_that_has_not_run_as_its_role_is_unknown ends_with 3 'unknown  cleanup_job .*no run yet' diagnose
-jobs_have_run failed 'ERROR:  permission denied for procedure idempotency_cleanup'
-test_that a_failed_run_is_told ends_with 1 'the last run of the job idempotency_cleanup postgres failed: ERROR:  permission denied' diagnose
+test_that a_job_whose_role_lacks_the_cleanup_is_told ends_with 1 'runs as cleaner, who may not run the cleanup' diagnose
 cures_the_job() { types cleanup_job && sql 'dbname=postgres user=cleaner' 'CALL idempotency_cleanup()'; }
 test_that the_job_works_with_what_it_says_to_type cures_the_job
+test_that without_a_history_the_expired_keys_decide ends_with 0 'ok  *cleanup_job .*cron.log_run is off' diagnose_only cleanup_job
+jobs_have_run failed 'ERROR:  disk full'
+test_that a_failed_run_is_told ends_with 1 'the last run of the job idempotency_cleanup postgres failed: ERROR:  disk full' diagnose
 test_that then_it_is_run_by_hand_as_that_role ends_with 1 'log in to postgres as cleaner' diagnose_only cleanup_job
 jobs_have_run succeeded CALL
 test_that the_next_run_counts is_ok cleanup_job
@@ -116,9 +117,10 @@ fault the_default_partition_has_keys_of_now warning partitions 'no partition cov
 fault no_partition_at_all critical partitions 'no partition covers the current time: idempotency_begin fails' "$detach_all; DROP TABLE idempotency_keys_default"
 fault a_partition_that_should_be_gone warning partitions 'there are partitions whose keys have all expired' "
   CREATE TABLE idempotency_keys_old PARTITION OF idempotency_keys FOR VALUES FROM ('01890000-0000-0000-0000-000000000000') TO ('01900000-0000-0000-0000-000000000000');
+  ALTER TABLE idempotency_keys_old OWNER TO idempotency_owner;
   $(expired '1 day')"
 old_partition="CREATE TABLE idempotency_keys_old PARTITION OF idempotency_keys FOR VALUES FROM (MINVALUE) TO ('01900000-0000-0000-0000-000000000000')"
-sql shop "$old_partition" "$(expired '1 day')" "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
+sql shop "$old_partition" 'ALTER TABLE idempotency_keys_old OWNER TO idempotency_owner' "$(expired '1 day')" "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
   SELECT '00000000-0000-7000-8000-000000000001', lpad(n::text, 32, '0')::uuid, 'x', sha256('x'), now() + interval '1 day' FROM generate_series(1, 20000) AS n"
 test_that an_expired_key_may_wait_for_its_partition is_ok expired
 rows_read() { # by the sessions that have ended

@@ -43,7 +43,8 @@ def in_postgres(text: str) -> str:
 
 def install(how: str, role: str = "admin", schema: str = "public", database: str = "shop") -> None:
     run(ROOT / "migrations/migrate", how, login(role, database), "--schema", schema)
-    psql(f"GRANT SELECT ON ALL TABLES IN SCHEMA {schema} TO pg_database_owner", role, database)
+    for grantee, purpose in ("shop_app", "service"), ("cleaner", "worker"):
+        psql(f"SELECT {schema}.idempotency_grant('{grantee}', '{purpose}')", role, database)
 
 
 def findings(check: str, conninfo: str) -> list[Finding]:
@@ -59,10 +60,20 @@ def problems(check: str = "", conninfo: str = login()) -> list[Finding]:
     return [one for one in found if one["status"] != "ok"]
 
 
+def follow(finding: Finding) -> None:
+    """Types the remedy, whose lines for the shell come last."""
+    lines = finding["remedy"]
+    psql("\n".join(line for line in lines if not line.startswith("$ ")))
+    logins = [f"CONNINFO={login()}", f"OWNER_CONNINFO={login('shop_owner')}"]
+    for command in (line[2:] for line in lines if line.startswith("$ ")):
+        command = re.sub(r"\S*/(?=migrations/)", f"{ROOT}/", command)
+        run("env", *logins, "sh", "-c", command)
+
+
 def follow_warning(check: str, text: str) -> None:
     [warning] = problems(check)
     assert warning["status"] == "warning" and text in warning["found"]
-    psql("\n".join(warning["remedy"]))
+    follow(warning)
 
 
 def record_run(status: str = "succeeded", ago: str = "0", message: str = "") -> None:
@@ -106,14 +117,11 @@ def server() -> Iterator[None]:
                 settings.write("shared_preload_libraries = pg_cron\ncron.max_running_jobs = 0\n")
                 settings.write("jit = off\n")
             roles = """
-                CREATE ROLE idempotency_app;
-                CREATE ROLE idempotency_worker;
                 CREATE ROLE admin LOGIN PASSWORD 'secret' SUPERUSER;
                 CREATE ROLE shop_owner LOGIN PASSWORD 'secret';
                 CREATE ROLE backup LOGIN PASSWORD 'secret';
-                CREATE ROLE shop_app LOGIN PASSWORD 'secret' IN ROLE idempotency_app;
-                CREATE ROLE blog_app LOGIN PASSWORD 'secret' IN ROLE idempotency_app;
-                CREATE ROLE cleaner LOGIN PASSWORD 'secret' IN ROLE idempotency_worker"""
+                CREATE ROLE shop_app LOGIN PASSWORD 'secret';
+                CREATE ROLE cleaner LOGIN PASSWORD 'secret'"""
             run("sudo", "-u", "postgres", "psql", "-c", roles)
             restart()
             in_postgres("CREATE EXTENSION pg_cron")
@@ -125,27 +133,74 @@ def empty_shop() -> None:
     in_postgres(
         """TRUNCATE cron.job, cron.job_run_details;
         DROP DATABASE IF EXISTS shop;
-        DROP DATABASE IF EXISTS blog;
-        DROP ROLE IF EXISTS shop_cleaner, shop_cleaner2;
+        SELECT 'DROP OWNED BY ' || rolname, 'DROP ROLE ' || rolname
+        FROM pg_roles WHERE rolname LIKE 'shop_cleaner%' \\gexec
         CREATE DATABASE shop OWNER shop_owner"""
     )
 
 
+def follow_critical(text: str) -> None:
+    [finding] = problems("owner")
+    assert finding["status"] == "critical" and text in finding["found"]
+    follow(finding)
+    assert problems("owner") == []
+
+
 @pytest.mark.parametrize("how", ["up", "portable"])
-def test_schema_of_another_role_goes_to_the_superuser(how: str) -> None:
+def test_tables_of_a_superuser_go_to_idempotency_owner(how: str) -> None:
     install(how)
-    psql("REVOKE ALL ON SCHEMA public FROM PUBLIC")
-    psql("GRANT USAGE ON SCHEMA public TO idempotency_app, idempotency_worker")
-    follow_warning("grants", "shop_owner controls the schema public")
-    assert problems("grants") == []
-    psql("CREATE TABLE orders (); TABLE orders", "shop_owner")
-    with pytest.raises(subprocess.CalledProcessError):
-        psql("ALTER SCHEMA public RENAME TO other", "shop_owner")
+    psql("REASSIGN OWNED BY idempotency_owner TO admin")
+    follow_critical("a superuser owns public.")
+    [finding] = findings("owner", login())
+    assert finding["found"] == "our tables belong to idempotency_owner"
+
+
+@pytest.mark.parametrize("installer", ["admin", "shop_owner"])
+@pytest.mark.parametrize("part", ["TABLE principals", "ROUTINE idempotency_lookup"])
+def test_single_object_of_a_superuser_goes_to_the_tables_owner(installer: str, part: str) -> None:
+    install("portable", installer)
+    psql(f"ALTER {part} OWNER TO admin")
+    follow_critical(f"a superuser owns public.{part.split()[1]}")
+
+
+@pytest.mark.parametrize(
+    "statement, fact",
+    [
+        ("GRANT idempotency_owner TO backup", "the member backup"),
+        ("GRANT pg_read_all_data TO idempotency_owner", "the group pg_read_all_data"),
+        ("ALTER ROLE idempotency_owner SUPERUSER", "the right SUPERUSER"),
+        ("ALTER ROLE idempotency_owner LOGIN CREATEROLE", "the right CREATEROLE, the right LOGIN"),
+    ],
+)
+def test_idempotency_owner_loses_members_and_rights(statement: str, fact: str) -> None:
+    install("up")
+    psql(statement)
+    follow_critical(fact)
+
+
+def test_code_that_is_attached_to_our_table_does_not_run_as_a_superuser() -> None:
+    install("up")
+    psql(
+        """CREATE FUNCTION is_safe() RETURNS boolean IMMUTABLE LANGUAGE plpgsql
+        AS $$BEGIN ASSERT CURRENT_USER <> 'admin', 'I am admin'; RETURN true; END$$""",
+        "shop_owner",
+    )
+    psql(
+        """GRANT CREATE ON SCHEMA public TO idempotency_owner;
+        SET ROLE idempotency_owner;
+        CREATE INDEX ON idempotency_keys (key) WHERE is_safe()"""
+    )
+    assert "I am admin" not in str(findings("", login()))
 
 
 @pytest.mark.parametrize(
     "how, installer, schema, role_of_job",
-    [("up", "admin", "idempotency", "admin"), ("portable", "shop_owner", "public", "cleaner")],
+    [
+        ("up", "admin", "idempotency", "admin"),
+        ("up", "admin", "public", "cleaner"),
+        ("portable", "admin", "public", "cleaner"),
+        ("portable", "shop_owner", "public", "cleaner"),
+    ],
 )
 def test_safe_set_up_is_ok(how: str, installer: str, schema: str, role_of_job: str) -> None:
     install(how, installer, schema)
@@ -166,7 +221,7 @@ def add_trigger(role: str, table: str, action: str = AUDIT) -> None:
 @pytest.mark.parametrize(
     "how, installer, table, grantee",
     [
-        ("up", "admin", "idempotency_keys", "idempotency_app"),
+        ("up", "admin", "idempotency_keys", "shop_app"),
         ("up", "admin", "principals", "PUBLIC"),
         ("up", "admin", "principals", "pg_database_owner"),
         ("portable", "shop_owner", "idempotency_settings", "shop_app"),
@@ -177,17 +232,17 @@ def test_lesser_role_loses_the_privilege_trigger(
 ) -> None:
     install(how, installer, "ours")
     psql(f"GRANT TRIGGER ON ours.{table} TO {grantee}")
-    follow_warning("grants", f"{grantee} may create triggers on ours.{table},")
-    assert problems("grants") == []
+    follow_warning("owner", f"{grantee} may create triggers on ours.{table},")
+    assert problems("owner") == []
 
 
 def test_privilege_trigger_is_also_taken_from_those_who_got_it_second_hand() -> None:
     install("up", schema="ours")
     psql("GRANT TRIGGER ON ours.idempotency_keys TO shop_app WITH GRANT OPTION")
     psql("GRANT TRIGGER ON ours.idempotency_keys TO backup", "shop_app")
-    [warning] = [one for one in problems("grants") if one["found"].startswith("shop_app may")]
+    [warning] = [one for one in problems("owner") if one["found"].startswith("shop_app may")]
     psql("\n".join(warning["remedy"]))
-    assert problems("grants") == []
+    assert problems("owner") == []
 
 
 @pytest.mark.parametrize(
@@ -200,8 +255,8 @@ def test_trigger_of_a_lesser_role_is_disabled_in_each_partition(action: str) -> 
     psql("GRANT TRIGGER ON ALL TABLES IN SCHEMA ours TO shop_app")
     add_trigger("shop_app", "ours.idempotency_keys", action)
     psql("REVOKE TRIGGER ON ALL TABLES IN SCHEMA ours FROM shop_app")
-    follow_warning("grants", "the trigger audit calls a function of shop_app")
-    assert problems("grants") == []
+    follow_warning("owner", "the trigger audit calls a function of shop_app")
+    assert problems("owner") == []
     assert psql("SELECT DISTINCT tgenabled FROM pg_trigger WHERE tgname = 'audit'") == "D"
 
 
@@ -219,15 +274,15 @@ def test_trigger_that_gains_no_privilege_is_ok(how: str, installer: str, author:
     if installer == "shop_owner":
         psql("GRANT ALL ON ALL TABLES IN SCHEMA ours TO pg_database_owner")
     add_trigger(author, "ours.idempotency_keys")
-    assert problems("grants") == []
+    assert problems("owner") == []
 
 
 def test_triggers_on_the_principals_of_the_application_are_ok() -> None:
     psql("ALTER SCHEMA public OWNER TO admin; CREATE TABLE principals (id uuid PRIMARY KEY)")
-    psql("GRANT ALL ON principals TO shop_app, idempotency_app")
+    psql("GRANT ALL ON principals TO shop_app")
     add_trigger("shop_app", "principals")
     install("up")
-    assert problems("grants") == []
+    assert problems("owner") == []
 
 
 def test_plain_name_of_a_database_finds_the_job(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -238,41 +293,28 @@ def test_plain_name_of_a_database_finds_the_job(monkeypatch: pytest.MonkeyPatch)
     assert problems("cleanup_job", "shop") == []
 
 
-def connect_remedy() -> str:
-    """Returns what the doctor says once both services work in another database."""
-    in_postgres("CREATE DATABASE blog")
-    install("portable", "shop_owner")  # whose service logs in as the owner
-    install("up", database="blog")
-    psql("CREATE TABLE posts (); GRANT ALL ON posts TO blog_app, shop_app", database="blog")
-    [warning] = problems("grants")
-    assert warning["found"].endswith("can read the responses here: blog_app, shop_app")
-    return "\n".join(warning["remedy"])
-
-
-def test_connect_remedy_changes_nothing_without_a_valid_list() -> None:
-    remedy = connect_remedy()
-    assert "superusers: blog_app, cleaner, shop_app, shop_owner\n" in remedy
-    for logins in ("<logins>", "", "backup, misspelt"):
-        run("psql", "-X", login(), stdin=remedy.replace("<logins>", logins))  # ignores errors
-        assert psql("SELECT datacl FROM pg_database WHERE datname = 'shop'") == ""
-
-
-def test_readers_are_listed_after_public_has_lost_connect() -> None:
-    psql(connect_remedy().replace("<logins>", "backup, blog_app"))
+def test_readers_are_those_of_this_database_that_can_connect() -> None:
+    install("up")
+    psql("GRANT shop_app TO backup; REVOKE CONNECT ON DATABASE shop FROM PUBLIC")
+    psql("GRANT CONNECT ON DATABASE shop TO shop_app")
     [finding] = findings("grants", login())
-    assert "besides superusers: blog_app, shop_owner;" in finding["found"]
-
-    psql("GRANT EXECUTE ON PROCEDURE idempotency_cleanup TO PUBLIC")
-    [warning] = problems("grants")
-    assert warning["remedy"][0].endswith("besides superusers: blog_app, shop_owner")
+    psql("REVOKE shop_app FROM backup")
+    assert finding["found"].endswith("besides superusers: backup, shop_app, shop_owner")
 
 
-def test_no_remedy_lets_the_services_of_another_database_back_in() -> None:
-    psql(connect_remedy().replace("<logins>", "backup"))
-    assert problems("grants") == []
+def test_owner_without_pg_monitor_finds_its_job_in_another_database() -> None:
+    install("portable", "shop_owner")
+    schedule("shop_owner")
+    in_postgres("GRANT USAGE ON SCHEMA cron TO shop_owner")
+    assert problems("cleanup_job", login("shop_owner")) == []
 
-    psql("CREATE TABLE orders (); GRANT ALL ON orders TO shop_app")
-    follow_warning("grants", "shop_app is a member of idempotency_app, but may not connect")
+
+def test_job_without_a_run_is_unknown() -> None:
+    install("up")
+    schedule("cleaner")
+    in_postgres("TRUNCATE cron.job_run_details")
+    [finding] = problems("cleanup_job")
+    assert finding["status"] == "unknown" and "no run yet" in finding["found"]
 
 
 def test_exposed_job_is_replaced_and_keeps_its_schedule() -> None:
@@ -321,21 +363,6 @@ def test_setup_is_named_with_the_address_of_this_server() -> None:
     query = "SELECT current_database(), pg_postmaster_start_time()"
     as_postgres = ["sudo", "-u", "postgres", "env", "-u", "PGHOST", "-u", "PGPORT"]
     assert run(*as_postgres, "psql", "-XAt", conninfo, "-c", query) == psql(query)
-
-
-def test_setup_is_not_named_if_it_would_ask_for_a_service() -> None:
-    install("up")
-    psql("REVOKE ALL ON idempotency_keys FROM idempotency_app")
-    assert not names_setup()
-
-
-def test_setup_is_not_named_while_its_role_could_enter_another_database() -> None:
-    install("up")
-    in_postgres("CREATE DATABASE blog")
-    install("up", database="blog")
-    assert not names_setup()
-    psql("REVOKE CONNECT ON DATABASE blog FROM PUBLIC")
-    assert names_setup()
 
 
 def test_setup_is_not_named_for_the_login_of_a_job_that_it_has_not_made() -> None:
@@ -412,8 +439,6 @@ def test_doctor_calls_no_overload() -> None:
     body = "RETURNS text LANGUAGE plpgsql AS $$BEGIN RAISE 'overload'; END$$"
     for name in ("format(text, text)", "idempotency_stored_secrets()", "unnest(text[])"):
         psql(f"CREATE FUNCTION {name} {body}", "shop_owner")
-    psql("REVOKE ALL ON FUNCTION idempotency_stored_secrets() FROM PUBLIC", "shop_owner")
-    psql("GRANT ALL ON FUNCTION idempotency_stored_secrets() TO idempotency_worker", "shop_owner")
     assert problems() == []
 
 

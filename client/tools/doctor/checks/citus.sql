@@ -12,12 +12,13 @@ WITH {key_table}, placement AS (
 SELECT 'ok', 'Citus manages every table, so a key commits together with the writes of its request',
   ''
 UNION ALL
-SELECT CASE WHEN can_double THEN 'critical' ELSE 'warning' END,
+SELECT CASE WHEN is_unsafe THEN 'critical' ELSE 'warning' END,
   concat(CASE WHEN portable THEN 'Citus needs the extension, and this is the SQL-only installation'
       ELSE format('Citus needs its migration: %s is not distributed', name) END,
-    CASE WHEN can_double THEN '. A retry can repeat a write on a worker'
+    CASE WHEN is_unsafe AND portable THEN '. A retry can repeat a write on a worker'
+      WHEN is_unsafe THEN '. Until then, each request with a key fails'
       WHEN NOT has_tables_on_workers
-        THEN '. Change that before you distribute a table, or retries can write twice' END),
+        THEN '. Change that before you distribute a table' END),
   concat_ws(E'\n',
     CASE WHEN portable
       THEN format(
@@ -33,7 +34,7 @@ SELECT CASE WHEN can_double THEN 'critical' ELSE 'warning' END,
       '$ %1$s/migrate up "$CONNINFO" %1$s/citus',
       $1::text))
 FROM placement,
-  LATERAL (SELECT has_tables_on_workers AND (portable OR NOT is_managed)) AS risk (can_double)
+  LATERAL (SELECT has_tables_on_workers AND (portable OR NOT is_managed)) AS risk (is_unsafe)
 WHERE NOT is_distributed
 UNION ALL
 SELECT 'warning',

@@ -1,27 +1,38 @@
 -- Finds out where pg_cron is. The row is a finding, unless its status is 'look in'. Then it has the
 -- database that holds the jobs, the commands that schedule the cleanup there, that database quoted,
--- and $3 to $6 of cleanup_job_runs.sql.
+-- and $3 to $8 of cleanup_job_runs.sql.
 --
 -- psql itself writes the password file, so the commands reach the right server, and no name passes
 -- through a shell. The new line goes first in that file, because libpq takes the first match.
 WITH {key_table}, {schema_holder}, {code_owner}, cron AS (
   SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_cron') AS is_here,
-    (SELECT setting FROM pg_settings WHERE name = 'cron.database_name') AS database_name,
+    coalesce(  -- not every role may read the setting, but all see where the launcher is connected
+      (SELECT setting FROM pg_settings WHERE name = 'cron.database_name'),
+      (SELECT min(datname::text) FROM pg_stat_activity WHERE application_name = 'pg_cron scheduler'
+       AND usesysid IN (SELECT oid FROM pg_roles WHERE rolsuper))) AS database_name,
     pg_has_role('pg_read_all_settings', 'USAGE') AS may_look,
     EXISTS (
       SELECT FROM pg_settings
       WHERE name = 'cron.use_background_workers' AND setting = 'on') AS has_workers
+), worker AS (
+  SELECT r.oid
+  FROM installed AS n, code, pg_roles AS r
+  WHERE code.name = 'idempotency_cleanup' AND r.rolcanlogin
+  AND has_function_privilege(r.oid, code.oid, 'EXECUTE')
+  AND has_schema_privilege(r.oid, n.oid, 'USAGE')
 ), cleaner AS (
   -- the role of docs/setup.md, with a number if its name is taken for another purpose
-  SELECT name, number, r.oid IS NULL AS is_new
+  SELECT name, number, purpose, r.oid IS NULL AS is_new
   FROM generate_series(1, 100) AS number
   CROSS JOIN CAST(
     concat(left(regexp_replace(current_database(), '^pg_', ''), 50), '_cleaner',
       nullif(number, 1)) AS name)
       AS name
+  CROSS JOIN format('Deletes the expired idempotency keys of the database %s.', current_database())
+    AS purpose
   LEFT JOIN pg_roles AS r ON r.rolname = name
   WHERE r.oid IS NULL
-  OR r.rolcanlogin AND pg_has_role(r.oid, to_regrole('idempotency_worker'), 'USAGE')
+  OR (r.oid IN (TABLE worker) OR shobj_description(r.oid, 'pg_authid') = purpose)
     AND NOT EXISTS (
       SELECT FROM pg_roles AS s
       WHERE s.rolsuper AND pg_has_role(r.oid, s.oid, 'MEMBER'))
@@ -42,17 +53,29 @@ WITH {key_table}, {schema_holder}, {code_owner}, cron AS (
 ), schedule AS (
   SELECT concat_ws(E'\n',
     '-- This needs a superuser. For other ways, see docs/setup.md#delete-expired-keys.',
-    CASE WHEN is_new THEN format('CREATE ROLE %I LOGIN IN ROLE idempotency_worker;', c.name) END,
+    CASE WHEN is_new THEN format('CREATE ROLE %I LOGIN;', c.name) END,
+    CASE WHEN is_new THEN format('COMMENT ON ROLE %I IS %L;', c.name, purpose) END,
     CASE WHEN is_new AND NOT has_workers THEN new_password END,
     format('GRANT CONNECT ON DATABASE %I TO %I;', current_database(), c.name),
+    -- PostgreSQL then refuses to drop the role, whose job would stop all of pg_cron.
+    format('GRANT SELECT ON cron.job TO %I;', c.name),
     format('SELECT cron.schedule_in_database(%L, ''*/5 * * * *'', %L, %L, %L);',
       'idempotency_cleanup ' || current_database(),
       format('CALL %I.idempotency_cleanup(NULL::integer)', t.schema), current_database(), c.name))
       AS statement
   FROM key_table AS t, cron, cleaner AS c, password
+), access AS (
+  -- A superuser must not call another role's functions, so that role needs a connection of its own.
+  SELECT CASE WHEN EXISTS (TABLE code_owner)
+      THEN format('$ psql "$CONNINFO" -c "%s"', regexp_replace(call, $_$[\\"$`]$_$, $$\\\&$$, 'g'))
+    WHEN database_name <> current_database() AND NOT is_here
+      THEN format(E'\\connect %I\n%s', current_database(), call)
+    ELSE call END AS grant_worker
+  FROM key_table AS t, cron, cleaner AS c,
+    format('SELECT %I.idempotency_grant(%L::regrole, ''worker''::text);', t.schema,
+      quote_ident(c.name)) AS call
 ), setup AS (
-  -- no row if that command would refuse, or could not see the job run. sudo drops PGHOST and
-  -- PGPORT, so we name the server.
+  -- no row if that command would refuse. sudo drops PGHOST and PGPORT, so we name the server.
   SELECT format(
     E'-- Run this on the database server. It also completes a pending update of pg_idempotency.\n'
     '$ sudo -u postgres pg_idempotency setup %L', conninfo) AS command
@@ -63,15 +86,9 @@ WITH {key_table}, {schema_holder}, {code_owner}, cron AS (
   WHERE sockets.name = 'unix_socket_directories'
   AND conninfo ~ '^host=/[[:alnum:]_./-]+ port=[0-9]+ dbname=[[:alnum:]_.-]+$'
   AND c.number = 1 AND NOT EXISTS (TABLE code_owner)
-  AND has_table_privilege(to_regrole('idempotency_app'), t.oid, 'SELECT')
-  AND EXISTS (SELECT FROM pg_settings WHERE name = 'cron.log_run' AND setting = 'on')
-  AND NOT (c.is_new AND EXISTS (
-    SELECT FROM pg_database AS d
-    JOIN pg_shdepend ON dbid = d.oid AND refobjid = to_regrole('idempotency_app')
-    WHERE datname <> current_database() AND has_database_privilege('public', d.oid, 'CONNECT')))
 )
 SELECT CASE WHEN is_here OR database_name <> current_database() THEN 'look in'
-  WHEN may_look THEN 'warning'
+  WHEN may_look OR database_name IS NOT NULL THEN 'warning'
   ELSE 'unknown' END,
   CASE WHEN is_here THEN current_database()::text
     WHEN database_name <> current_database() THEN database_name
@@ -81,15 +98,16 @@ SELECT CASE WHEN is_here OR database_name <> current_database() THEN 'look in'
     WHEN NOT may_look
       THEN 'cannot tell where pg_cron keeps its jobs: this role may not read cron.database_name'
     ELSE 'pg_cron is not loaded: expired keys remain unless you run the cleanup another way' END,
-  CASE WHEN NOT may_look AND NOT is_here THEN format('GRANT pg_monitor TO %I;', CURRENT_USER)
-    WHEN is_here OR database_name <> current_database() THEN statement
+  CASE WHEN is_here OR database_name <> current_database() THEN statement
     WHEN database_name IS NOT NULL THEN
       E'-- After this, a login that dumps this database needs BYPASSRLS, '
-      'so first see docs/production.md#backups.\nCREATE EXTENSION pg_cron;\n' || statement
-    ELSE E'-- Add pg_cron to the libraries in shared_preload_libraries, '
-      'and restart at a quiet time: see docs/setup.md#delete-expired-keys.\n'
+      'so first see docs/production.md#backups.\nCREATE EXTENSION pg_cron;\n'
+      || statement || E'\n' || grant_worker
+    WHEN NOT may_look THEN format('GRANT pg_monitor TO %I;', CURRENT_USER)
+    ELSE E'-- pg_idempotency setup prints the commands that load pg_cron, which need a restart: '
+      'see docs/setup.md#delete-expired-keys.\n'
       '-- Or call the cleanup from a crontab, and pass --skip cleanup_job.' END,
   quote_ident(database_name), cleaner.name, new_password,
   coalesce((SELECT name FROM code_owner), (SELECT name FROM schema_holder))::text,
-  (SELECT command FROM setup)
-FROM cron, schedule, cleaner, password
+  (SELECT command FROM setup), grant_worker, ARRAY(TABLE worker)::text
+FROM cron, schedule, cleaner, password, access

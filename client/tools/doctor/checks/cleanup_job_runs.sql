@@ -6,6 +6,8 @@
 -- $4: the commands that give that role a new password
 -- $5: a role that could replace the procedure, or ''
 -- $6: the command pg_idempotency setup, or '' if that command cannot take care of the job
+-- $7: the commands that let the role in $3 run the cleanup. They leave this database.
+-- $8: the oids of the logins that may run the cleanup
 --
 -- pg_cron does not translate its "connection failed". Runs from before a job got its role or
 -- command say nothing about it.
@@ -15,7 +17,8 @@ WITH any_job AS (
     j.nodename, j.nodeport, run.start_time, run.end_time, run.runid,
     r.rolsuper IS TRUE AS is_superuser,
     j.active AND r.rolsuper IS TRUE AND $5::text <> '' AS is_exposed,
-    r.rolcanlogin AS logs_in, has_database_privilege(r.oid, $1::text, 'CONNECT') AS connects
+    r.rolcanlogin AS logs_in, r.oid = ANY ($8::text::oid[]) AS is_worker,
+    has_database_privilege(r.oid, $1::text, 'CONNECT') AS connects
   FROM cron.job AS j LEFT JOIN pg_roles AS r ON r.rolname = j.username
   LEFT JOIN LATERAL (
     SELECT d.status, d.return_message, d.start_time, d.end_time, d.runid
@@ -29,13 +32,14 @@ WITH any_job AS (
 ), replacement AS (
   -- by a job of the restricted role with the same schedule, unless such a job exists
   SELECT jobid, concat_ws(E'\n',
-    CASE WHEN NOT EXISTS (
-      SELECT FROM job
-      WHERE jobid <> j.jobid AND active AND NOT is_superuser
-      AND (status IS DISTINCT FROM 'failed' OR username = $3::text))
-    THEN replace($2::text, quote_literal('*/5 * * * *'), quote_literal(schedule)) END,
-    format('SELECT cron.unschedule(%s);', jobid)) AS replace_it
-  FROM any_job AS j
+    CASE WHEN needs_new
+      THEN replace($2::text, quote_literal('*/5 * * * *'), quote_literal(schedule)) END,
+    format('SELECT cron.unschedule(%s);', jobid),
+    CASE WHEN needs_new THEN $7::text END) AS replace_it
+  FROM any_job AS j, LATERAL (SELECT NOT EXISTS (
+    SELECT FROM job
+    WHERE jobid <> j.jobid AND active AND NOT is_superuser
+    AND (status IS DISTINCT FROM 'failed' OR username = $3::text))) AS other (needs_new)
 ), pause AS (
   -- at least the longest time between two runs; null if the schedule is too rare to judge
   SELECT jobid, CASE
@@ -85,7 +89,7 @@ UNION ALL
 SELECT 'warning',
   format('the job %s runs as the superuser %I, and %s can replace the procedure that it calls',
     name, username, $5::text),
-  E'-- See docs/upgrading.md#security-notice.\n' || replace_it
+  E'-- See docs/guarantees.md#security.\n' || replace_it
 FROM any_job JOIN replacement USING (jobid) WHERE is_exposed
 UNION ALL
 SELECT 'warning', 'the launcher of pg_cron is not running, so no job starts',
@@ -115,18 +119,31 @@ AND NOT EXISTS (
   WHERE later.jobid = job.jobid AND later.runid > job.runid
   AND later.start_time > now() - interval '1 day')  -- a long run is fine, but not an endless one
 UNION ALL
+SELECT 'ok',
+  format(
+    'the job %s, %s, as %I; cron.log_run is off, so the check named expired shows whether it works',
+    name, schedule, username),
+  ''
+FROM job, setting WHERE active AND status IS NULL AND NOT logs_runs
+UNION ALL
 SELECT 'unknown',
   format('cannot tell whether the job %s works: pg_cron has recorded no run yet', name),
-  CASE WHEN NOT logs_runs
-    THEN '-- cron.log_run is off, so pass --skip cleanup_job. '
-      'The check named expired shows whether keys are deleted.'
-    ELSE concat_ws(E'\n',
-      format('-- Check again after its first run. The schedule is %s.', schedule),
-      CASE WHEN NOT has_workers
-        THEN format(
-          '-- If %I needs a password, it has to be in the .pgpass of the server''s system user.',
-          username) END) END
-FROM job, setting WHERE active AND status IS NULL AND (logs_in AND connects) IS NOT FALSE
+  concat_ws(E'\n',
+    format('-- Check again after its first run. The schedule is %s.', schedule),
+    CASE WHEN NOT has_workers
+      THEN format(
+        '-- If %I needs a password, it has to be in the .pgpass of the server''s system user.',
+        username) END)
+FROM job, setting
+WHERE active AND status IS NULL AND logs_runs IS NOT FALSE AND (logs_in AND connects) IS NOT FALSE
+UNION ALL
+SELECT 'warning', format('the job %s runs as %I, who may not run the cleanup', name, username),
+  CASE WHEN username = $3::text THEN $7::text
+    -- needs no quotes, even in a shell
+    WHEN quote_ident(username) || $3::text ~ '^[a-z0-9_]+$'
+      THEN replace($7::text, quote_literal($3::text), quote_literal(username))
+    ELSE '-- Give that role the access of a worker: see docs/operating.md#access.' END
+FROM job WHERE active AND logs_in AND NOT is_worker
 UNION ALL
 SELECT 'warning',
   format('the job %s runs as %I, who may not log in to %I', name, username, $1::text),
@@ -150,7 +167,7 @@ SELECT 'unknown',
 FROM hidden WHERE hidden AND NOT EXISTS (SELECT FROM any_job)
 UNION ALL
 SELECT 'warning', 'the cleanup is not scheduled: expired keys remain unless you run it another way',
-  coalesce(nullif($6::text, ''), $2::text)
+  coalesce(nullif($6::text, ''), $2::text || E'\n' || $7::text)
 FROM hidden WHERE NOT hidden AND NOT EXISTS (SELECT FROM any_job)
 UNION ALL
 SELECT 'warning', format('the job %s is switched off', name),
@@ -184,16 +201,10 @@ SELECT 'warning',
             || $4::text
         ELSE E'-- Other programs may use that role, so give the job a role of its own:\n'
           || replace_it END)
-    WHEN EXISTS (
-      SELECT FROM pg_roles
-      WHERE rolname = username
-      AND NOT pg_has_role(oid, (SELECT oid FROM pg_roles WHERE rolname = 'idempotency_worker'),
-        'USAGE'))
-    THEN format('GRANT idempotency_worker TO %I;', username)
     ELSE format(
       '-- To try the job''s command, log in to %I as %I. Do not use SET ROLE, '
       'which the command could undo.',
       $1::text, username) END
 FROM job
 JOIN replacement USING (jobid), setting
-WHERE active AND status = 'failed' AND (logs_in AND connects) IS NOT FALSE
+WHERE active AND status = 'failed' AND (logs_in AND connects AND is_worker) IS NOT FALSE

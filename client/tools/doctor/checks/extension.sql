@@ -22,7 +22,5 @@ SELECT 'critical', 'pg_idempotency is not installed in this database', concat_ws
       FROM kept),
     -- the keys can reference it only from that schema
     CASE WHEN to_regclass('public.principals') IS NOT NULL THEN {migrate_up}
-      ELSE {migrate_up}
-        || E' --schema idempotency\nGRANT SELECT ON idempotency.principals, '
-          'idempotency.idempotency_keys TO pg_database_owner;' END))
+      ELSE {migrate_up} || ' --schema idempotency' END))
 WHERE NOT EXISTS (SELECT FROM installed)

@@ -1,16 +1,15 @@
 -- Checks that row-level security policies, if enabled, give the right access.
 --
--- A service that owns the table need not be a member of idempotency_app, so the owner counts as the
--- service if no other role can be. Only the owner can try its policies, as the SQL-only cleanup
--- does. So this reads their text, and reports what surely hides the keys.
+-- The table's owner counts as the service if no other role can be. Only the owner can try its
+-- policies, as the SQL-only cleanup does. So this reads their text, and reports what surely hides
+-- the keys.
 WITH {key_table}, guarded AS (
-  SELECT t.oid, t.name, c.relowner, c.relforcerowsecurity AS is_forced
+  SELECT t.oid, t.name, t.relowner, t.relacl, c.relforcerowsecurity AS is_forced
   FROM key_table AS t
   JOIN pg_class AS c USING (oid)
   WHERE t.relrowsecurity
 ), writer AS (
-  SELECT r.rolname, pg_has_role(r.oid, t.relowner, 'USAGE') AS is_owner,
-    pg_has_role(r.oid, to_regrole('idempotency_app'), 'USAGE') AS is_app
+  SELECT r.rolname, pg_has_role(r.oid, t.relowner, 'USAGE') AS is_owner
   FROM guarded AS t, pg_roles AS r
   WHERE r.rolcanlogin AND NOT r.rolsuper AND has_table_privilege(r.oid, t.oid, 'INSERT')
 ), cleanup AS (  -- only the extension can pass a forced policy
@@ -37,8 +36,29 @@ WITH {key_table}, guarded AS (
     WHERE polrelid = t.oid AND polpermissive AND polcmd IN ('w', '*')
     AND (role = 0 OR pg_has_role(owner.oid, role, 'USAGE'))
     AND (condition NOT LIKE '%expires_at%' OR condition LIKE '%principal_id%'))
+), policy_role AS (
+  SELECT role
+  FROM guarded AS t JOIN pg_policy ON polrelid = t.oid, unnest(polroles) AS role
+  WHERE polpermissive
+), blind_service AS (
+  -- A policy for a member counts too. The database's owner has access even if it is no service.
+  SELECT r.rolname
+  FROM guarded AS t, aclexplode(t.relacl) JOIN pg_roles AS r ON r.oid = grantee
+  WHERE privilege_type = 'INSERT' AND r.oid <> t.relowner AND NOT r.rolsuper AND NOT r.rolbypassrls
+  AND (r.rolname <> 'pg_database_owner' OR NOT EXISTS (TABLE policy_role))
+  AND NOT EXISTS (
+    SELECT FROM policy_role
+    WHERE role IN (0, r.oid) OR pg_has_role(r.oid, role, 'USAGE')
+    OR pg_has_role(role, r.oid, 'USAGE'))
+), own_keys AS (  -- the policy of the manual
+  SELECT CASE WHEN EXISTS (SELECT FROM pg_policy WHERE polrelid = t.oid AND polname = 'own_keys')
+    THEN format('ALTER POLICY own_keys ON %s TO PUBLIC;', t.name)
+    ELSE format(
+      'CREATE POLICY own_keys ON %s USING (principal_id = '
+      'nullif(current_setting(''app.principal'', true), '''')::uuid);', t.name) END AS for_all
+  FROM guarded AS t
 )
-SELECT 'ok', CASE WHEN relrowsecurity THEN 'on, with a policy for idempotency_app' ELSE 'off' END,
+SELECT 'ok', CASE WHEN relrowsecurity THEN 'on, with a policy for each service' ELSE 'off' END,
   ''
 FROM key_table
 UNION ALL
@@ -53,8 +73,8 @@ SELECT 'critical',
     'forced row-level security hides the keys from their owner %I, '
     'so handlers in own-commits mode cannot write',
     rolname),
-  format('GRANT idempotency_app TO %I;', rolname)
-FROM blind_owner
+  for_all
+FROM blind_owner, own_keys
 UNION ALL
 SELECT 'warning',
   format('the policies have no effect on %I, because it has the privileges of the table''s owner',
@@ -64,16 +84,12 @@ SELECT 'warning',
   '-- Forcing them breaks the owner''s pg_dump. In an SQL-only installation, '
   'the cleanup and the reports then need policies too.'
 FROM guarded AS t, writer
-WHERE NOT is_forced AND is_owner AND (is_app OR NOT EXISTS (SELECT FROM writer WHERE NOT is_owner))
+WHERE NOT is_forced AND is_owner AND NOT EXISTS (SELECT FROM writer WHERE NOT is_owner)
 UNION ALL
 SELECT 'critical',
-  'row-level security is on, and no policy lets idempotency_app see its rows: '
-  'idempotency_begin raises 42501',
   format(
-    'CREATE POLICY own_keys ON %s TO idempotency_app USING (principal_id = '
-    'nullif(current_setting(''app.principal'', true), '''')::uuid);',
-    t.name)
-FROM key_table AS t JOIN pg_roles AS r ON r.rolname = 'idempotency_app'
-WHERE t.relrowsecurity AND NOT EXISTS (
-  SELECT FROM pg_policy, unnest(polroles) AS p (role)
-  WHERE polrelid = t.oid AND polpermissive AND (p.role = 0 OR pg_has_role(r.oid, p.role, 'USAGE')))
+    'row-level security is on, and no policy lets %s see a row: idempotency_begin raises 42501',
+    string_agg(DISTINCT quote_ident(rolname), ', ')),
+  for_all
+FROM blind_service, own_keys
+GROUP BY for_all

@@ -4,7 +4,7 @@
 {installed}, key_table AS (
   SELECT c.oid, n.nspname AS schema, format('%I.%I', n.nspname, c.relname) AS name,
     c.relkind = 'p' AS partitioned,
-    c.relpersistence, c.relrowsecurity,
+    c.relpersistence, c.relrowsecurity, c.relowner, c.relacl,
     row_security_active(c.oid) AND current_setting('is_superuser') = 'off' AND NOT EXISTS (
       SELECT FROM pg_policy
       WHERE polrelid = c.oid AND polpermissive AND polcmd IN ('r', '*')
