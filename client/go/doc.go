@@ -29,8 +29,8 @@
 //     PostgreSQL.
 //   - Our statements carry the context's values only in InTx's pool, and only while the key is
 //     being claimed. So the hooks and tracers of both pools must accept a context without a tenant.
-//     A role that a hook of InTx's pool switches to needs idempotency_app. That lets it read all
-//     stored responses, unless the key table has row-level security.
+//     A role that a hook of InTx's pool switches to needs idempotency_grant. That lets it read
+//     all stored responses, unless the key table has row-level security.
 //   - Middleware outside of ours sees an empty r.Pattern.
 //   - A client disconnect cancels the handler's context only in at-most-once mode, and only after a
 //     Flush. If the client disconnected before the first Flush, the handler gets 10 seconds to

@@ -204,7 +204,8 @@ std::string Call::describe_failed_open(const std::exception_ptr& exception,
         std::rethrow_exception(exception);
     } catch (const Error& error) {
         if (error.sqlstate() == "42501") {
-            return missing_grant(installation.role, reason_of(error, service->options.log_messages));
+            return missing_grant(installation.role, installation.schema,
+                                 reason_of(error, service->options.log_messages));
         }
         return describe(exception);
     } catch (...) {

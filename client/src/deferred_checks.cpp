@@ -33,8 +33,8 @@ bool outdates_deferred_checks(std::string_view sqlstate) noexcept {
 const char* deferred_checks_are_missing() {
     // NOLINTNEXTLINE(cppcoreguidelines-owning-memory): never destroyed, since requests can run during exit()
     static const auto& message = *new std::string(
-        "the database has deferrable constraints, and their check needs pg_idempotency and the role "
-        "idempotency_app. " +
+        "the database has deferrable constraints, and their check needs pg_idempotency and a role that may "
+        "use it. " +
         std::string(how_to_install));
     return message.c_str();
 }

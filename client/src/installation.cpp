@@ -47,7 +47,7 @@ Installation installation_in(const protocol::Values& row, bool is_binary) {
     const std::string& schema = row.at(0).value();
     const std::string& role = row.at(2).value();
     if (row.at(1)) {
-        throw ProgramError(missing_grant(role, "permission denied for schema " + schema));
+        throw ProgramError(missing_grant(role, schema, "permission denied for schema " + schema));
     }
     if (const std::optional<std::string>& version = row.at(3)) {
         require_version(*version);

@@ -131,7 +131,7 @@ std::string remedy_for(const Error& error) {
         return "The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
     }
     if (code == "42501" && names_object_of_ours(error.what())) {
-        return "The role of this service cannot use the keys. Grant it the role idempotency_app.";
+        return "The role of this service cannot use the keys. Give it access with idempotency_grant.";
     }
     if (retry::is_time_limit(code) || is_cut_off(error)) {
         return "Check the time limits: idempotency.idle_timeout, idle_in_transaction_session_timeout,"
@@ -172,11 +172,13 @@ std::string reason_of(const Error& error, bool with_message) {
     return sqlstate + name + how_to_see_more;
 }
 
-std::string missing_grant(const std::string& role, const std::string& reason) {
-    return joined(
-        reason, "The role " + role + " may not use pg_idempotency. Run as an administrator: GRANT idempotency_app TO " +
-                    role +
-                    "; If that role was created after the installation, install again, which grants its privileges.");
+std::string missing_grant(const std::string& role, const std::string& schema, const std::string& reason) {
+    std::string argument;
+    for (const char c : role) {
+        argument.append(c == '\'' ? 2 : 1, c);
+    }
+    return joined(reason, "The role " + role + " may not use pg_idempotency. Run as an administrator: SELECT " +
+                              schema + ".idempotency_grant('" + argument + "');");
 }
 
 std::string log_text(const std::exception& error, bool with_message) {

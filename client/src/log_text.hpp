@@ -17,8 +17,8 @@ namespace idempotency {
 [[nodiscard]] std::string reason_of(const Error& error, bool with_message);
 
 /// Says which grant a role lacks.
-/// @param role is quoted as an identifier
-[[nodiscard]] std::string missing_grant(const std::string& role, const std::string& reason);
+/// @param role is quoted as an identifier, and so is the schema
+[[nodiscard]] std::string missing_grant(const std::string& role, const std::string& schema, const std::string& reason);
 
 /// Returns the log text for an exception that is not a database error. The text is the name of the exception's type. It
 /// leaves out the message by default, because that can reveal the request: a JSON library, for example, quotes the text

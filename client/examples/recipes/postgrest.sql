@@ -5,8 +5,7 @@
 -- the token's claim sub. Your function keeps its arguments, its role and its row-level security.
 -- If your tokens have other roles, add them to the check below and to both grants at the end.
 --
--- An installation in the schema public works too, but /rpc then offers all its functions. With
--- Supabase's default privileges, the check fails there until you run the REVOKE in its hint.
+-- An installation in the schema public works too, but /rpc then offers all its functions.
 --
 -- A request with a key ends in one of these ways:
 --
@@ -39,12 +38,12 @@ BEGIN
     AND NOT pg_has_role(oid, CURRENT_USER, 'MEMBER'))
   THEN
     RAISE 'other roles can create functions in the schema %', home USING HINT =
-      'Run this file as a member of idempotency_app that is not a superuser, '
+      'Run this file as a role that is not a superuser, has access through idempotency_grant, '
       'and may create a schema.';
   END IF;
   PERFORM set_config('search_path', home || ', pg_temp', true);
 
-  -- Stop if a token can reach the tables, as default privileges allow in the schema public.
+  -- Stop if a token can reach the tables, for example after GRANT ALL ON ALL TABLES.
   SELECT string_agg(DISTINCT format('%I.%I', schemaname, tablename), ', '),
     string_agg(DISTINCT rolname, ', ')
   INTO tables, roles
@@ -58,7 +57,7 @@ BEGIN
   END);
   IF tables IS NOT NULL THEN
     RAISE 'a token can read or change the keys of other users' USING HINT = format(
-      'Run: REVOKE ALL ON %s FROM %s; REVOKE idempotency_app FROM %s;', tables, roles, roles);
+      'Run: REVOKE ALL ON %s FROM %s;', tables, roles);
   END IF;
 END
 $$;

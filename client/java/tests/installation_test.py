@@ -104,6 +104,7 @@ def test_retry_is_replayed_before_and_after_an_update(tool: str, tmp_path: Path)
     project = Project(tmp_path, tool)
     with project.deployed() as port:
         prepare_orders(tool)
+        subprocess.run(["bash", "-ec", manual.example("java-grant")], check=True)
         assert [place_order(port, "first"), place_order(port, "first")] == [1, 1]
     assert value("SELECT count(*) FROM idempotency.idempotency_keys") == 1
     assert value("SELECT count(*) FROM pg_proc WHERE pronamespace = 'public'::regnamespace") == 0

@@ -126,53 +126,46 @@ test('a handler in steps without a key is refused with the code of that problem'
   }
 });
 
-/** The installation can warn about the other databases on this server, so we drop what it logs. */
-async function installQuietly(owner) {
-  const logged = lines.length;
-  await install(owner);
-  lines.splice(logged);
-}
-
 /** An empty database, and a service in it whose role has a name that needs quotes. */
 async function newService(atomic) {
   const database = `grants_${randomUUID().slice(0, 8)}`;
-  const user = `Shop ${database}`;
+  const user = `Ann's ${database}`;
   await sqlRow(`CREATE DATABASE ${database}`);
   await sqlRow(`CREATE ROLE "${user}" LOGIN`);
   const options = { principal: () => principal, atomic, onEvent };
   const app = express().set('env', 'test');
   app.use(protect(newPool({ database, user }), options), (req, res) => res.status(201).json({}));
-  return { owner: newPool({ database }), role: `"${user}"`, request: await listen(app) };
+  const grant = `SELECT idempotency.idempotency_grant('"Ann''s ${database}"');`;
+  return { owner: newPool({ database }), role: `"${user}"`, grant, request: await listen(app) };
 }
 
 for (const atomic of [true, false]) {
   test(`atomic: ${atomic}: a first request tells a missing grant from a missing installation`, async () => {
-    const { owner, role, request } = await newService(atomic);
+    const { owner, role, grant, request } = await newService(atomic);
     assert.deepEqual([await post(request, '/'), failedStatuses()], ['500', [500]]);
     assert.match(events.pop().detail, /npx pg-idempotency install/);
 
-    await installQuietly(owner);
+    await install(owner);
     await owner.query('REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC');
     assert.deepEqual([await post(request, '/'), failedStatuses()], ['500', [500]]);
     assert.deepEqual(lines, [
       `pg-idempotency: The role ${role} may not use pg_idempotency (permission denied for schema ` +
-        `idempotency). Run as an administrator: GRANT idempotency_app TO ${role}; If that role ` +
-        'was created after the installation, install again, which grants its privileges.',
+        `idempotency). Run as an administrator: ${grant}`,
     ]);
 
-    await owner.query(`GRANT idempotency_app TO ${role}`);
+    await owner.query(grant);
     assert.equal(await post(request, '/'), '201');
   });
 
   test(`atomic: ${atomic}: a missing grant for the close is named too`, async () => {
-    const { owner, role, request } = await newService(atomic);
-    await installQuietly(owner);
-    await owner.query(`GRANT idempotency_app TO ${role}`);
+    const { owner, role, grant, request } = await newService(atomic);
+    await install(owner);
+    await owner.query(grant);
     await owner.query(
-      'REVOKE EXECUTE ON FUNCTION idempotency.idempotency_close FROM PUBLIC, idempotency_app',
+      `REVOKE EXECUTE ON FUNCTION idempotency.idempotency_close FROM PUBLIC, ${role}`,
     );
     await post(request, '/');
     assert.deepEqual([lines.length, eventsOf('failed').length], [1, 1]);
-    assert.ok(lines[0].includes(`GRANT idempotency_app TO ${role};`), lines[0]);
+    assert.ok(lines[0].includes(grant), lines[0]);
   });
 }

@@ -217,8 +217,7 @@ def role_without_grant(monkeypatch: Any) -> Iterator[str]:
     sql(f"CREATE DATABASE {database} TEMPLATE {template()}")
     sql(f"CREATE ROLE {role} LOGIN")
     sql(
-        """REVOKE ALL ON SCHEMA public FROM PUBLIC; GRANT USAGE ON SCHEMA public TO idempotency_app;
-        GRANT INSERT ON principals TO idempotency_app""",
+        f"REVOKE ALL ON SCHEMA public FROM PUBLIC; GRANT INSERT ON principals TO {role}",
         database=database,
     )
     connection.close()
@@ -237,10 +236,10 @@ def test_first_request_without_the_grant_names_it(
     role, service = role_without_grant, start(kind, atomic=mode == "atomic")
     (service.handle_in_steps if mode == "steps" else service.handle)(lambda context: None)
     assert [service.post().status for _ in range(2)] == events.failed_statuses == [500, 500]
-    grant = f"GRANT idempotency_app TO {role};"
+    grant = f"SELECT public.idempotency_grant('{role}');"
     line = (
         f"The role {role} may not use pg_idempotency (permission denied for schema public). "
-        f"Run as an administrator: {grant} If that role"
+        f"Run as an administrator: {grant}"
     )
     assert (len(lines_with(caplog, line)), lines_with(caplog, "missing")) == (2, [])
     sql(grant)

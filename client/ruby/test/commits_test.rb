@@ -8,7 +8,7 @@ class CommitsTest < RequestTest
     set_local: ["SET LOCAL app.flag = 'on'", 'app.flag'],
     a_quoted_name: [%(/* why */ SET LOCAL "app.flag" TO 'on'), 'app.flag'],
     set_config: ["SELECT set_config('app.flag', 'on', true)", 'app.flag'],
-    a_role: ['SET LOCAL ROLE idempotency_app', 'role'],
+    a_role: ['SET LOCAL ROLE pg_database_owner', 'role'],
     a_search_path: ['SET LOCAL search_path = pg_catalog', 'search_path'],
     a_time_zone: ["SET LOCAL TIME ZONE 'Asia/Tokyo'", 'timezone']
   }.each do |name, (statement, setting)|

@@ -1,9 +1,10 @@
-# A role that lacks idempotency_app. The conformance rules revoke it from a running process.
+# A role that has no access to the keys. The conformance rules take it from a running process.
 require_relative 'support/own_commits'
 
 class GrantsTest < OwnCommitsCase
   ROLE = '"New Service"'.freeze
-  ADVICE = "Run as an administrator: GRANT idempotency_app TO #{ROLE};".freeze
+  GRANT = "SELECT idempotency.idempotency_grant('#{ROLE}');".freeze
+  ADVICE = "Run as an administrator: #{GRANT}".freeze
 
   Server.create_database('grants', migrate: false)
   ActiveRecord::Base.establish_connection('postgresql:///grants')
@@ -12,10 +13,10 @@ class GrantsTest < OwnCommitsCase
   ActiveRecord::Base.connection.execute('REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC')
   ActiveRecord::Base.establish_connection(ENV.fetch('DATABASE_URL'))
   OBSERVER.exec("CREATE ROLE #{ROLE} LOGIN")
+  ADMINISTRATOR = PG.connect(dbname: 'grants')
 
   def teardown
     super
-    grant # REVOKE warns if there is nothing to revoke
     revoke
   end
 
@@ -26,7 +27,8 @@ class GrantsTest < OwnCommitsCase
       as_service do
         2.times { assert_raises(PG::InsufficientPrivilege) { post(app: app) } }
         assert_equal([[:failed, 500]] * 2, events.map { |event| [event.kind, event.status] })
-        assert_equal 2, log.scan(/#{ROLE} may not .*denied for schema idempotency.*#{ADVICE}/).size
+        line = /#{ROLE} may not .*denied for schema idempotency.*#{Regexp.escape(ADVICE)}/
+        assert_equal 2, log.scan(line).size
         grant
         assert_equal 201, post(app: app).status
       end
@@ -39,7 +41,7 @@ class GrantsTest < OwnCommitsCase
           post(app: routes_with(atomic: atomic)) { sql('TABLE pg_authid') }
         end
       end
-      refute_includes log, 'idempotency_app'
+      refute_includes log, 'idempotency_grant'
     end
 
     define_method("test_a_grant_that_is_missing_at_the_close_is_named_with_#{mode}") do
@@ -61,10 +63,10 @@ class GrantsTest < OwnCommitsCase
     assert_equal [500, 1], [response.status, log.scan(ADVICE).size]
   end
 
-  def revoke = OBSERVER.exec("REVOKE idempotency_app FROM #{ROLE}")
+  def revoke = ADMINISTRATOR.exec("DROP OWNED BY #{ROLE}")
 
   private
 
-  def grant = OBSERVER.exec("GRANT idempotency_app TO #{ROLE}")
+  def grant = ADMINISTRATOR.exec(GRANT)
   def as_service(&block) = with_database(database: 'grants', username: ROLE.delete('"'), &block)
 end

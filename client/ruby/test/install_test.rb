@@ -67,21 +67,17 @@ class InstallTest < RequestTest
     assert_match(/later/, notices.last)
   end
 
-  # Rails 7.1 has this action, whose receiver can raise. Development and test often share a server.
-  def test_the_action_for_warnings_gets_all_but_the_one_about_other_databases
+  # Rails 7.1 has this action, whose receiver can raise.
+  def test_the_action_for_warnings_gets_them_in_place_of_the_terminal
     new_database.execute(
       'CREATE ROLE visitor; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO visitor'
     )
-    connection.execute('CREATE ROLE other_service IN ROLE idempotency_app')
     notices = []
     connection.raw_connection.set_notice_receiver { |notice| notices << notice.error_message }
     ActiveRecord.stub(:try, ->(name) { :raise if name == :db_warnings_action }) do
-      assert_output('', /other databases/) { PgIdempotency.install(connection) }
+      assert_output('', '') { PgIdempotency.install(connection) }
     end
     assert_match(/ visitor /, notices.join)
-    refute_match(/other databases/, notices.join)
-  ensure
-    connection.execute('DROP ROLE IF EXISTS other_service')
   end
 
   def test_schema_rb_has_one_line_for_the_installation

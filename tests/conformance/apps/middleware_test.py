@@ -15,7 +15,7 @@ import pytest
 from check import connect
 from proxy import FORBIDDEN, LOSE_END
 from rules.events import Events
-from rules.log import the_line_about_the_case, without_the_grant
+from rules.log import the_line_about_the_case, our_schema, without_the_grant
 from rules.own_commits import OWN, expect_outcome_unknown, expect_retry_runs, let_takeover_time_pass
 from rules.requests import FORM, upload
 from script import JSON, ORDER, THROW, action, failure, in_attempts, notice, script, write
@@ -150,17 +150,14 @@ def test_line_about_a_case_quotes_and_shortens_its_user(t: Trial) -> None:
 
 def test_schema_without_usage_is_logged_as_a_missing_grant(t: Trial) -> None:
     """PostgreSQL then says that the functions do not exist."""
-    schema = t.value(
-        "SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'idempotency_open'"
-    )
+    schema = our_schema(t)
     earlier_lines = len(t.log_lines())
-    with without_the_grant(t, OWN) as role:
-        t.execute(f"GRANT USAGE ON SCHEMA {schema} TO idempotency_app")
+    with without_the_grant(t, OWN) as grant:
         t.execute(f"REVOKE USAGE ON SCHEMA {schema} FROM PUBLIC")
         response = t.post(ORDER, OWN)
     try:
         expect_problem(response, 500, "internal_error")
-        assert f"GRANT idempotency_app TO {role};" in "".join(t.log_lines()[earlier_lines:])
+        assert grant in "".join(t.log_lines()[earlier_lines:])
         expect_fresh(t.post(ORDER, OWN))
     finally:
         t.execute(f"GRANT USAGE ON SCHEMA {schema} TO PUBLIC")

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Follows docs/setup.md and docs/operating.md#by-hand on the stock server in STOCK_CLUSTER, and stops before the SQL-only installation and the example's table.
+# Follows docs/setup.md on the stock server in STOCK_CLUSTER, and stops before the installation and the example's table.
 set -euo pipefail
 support=$(cd "$(dirname "$0")/../../support" && pwd)
 USER=$(id -un)
 export PATH=$support/stock:$PATH PGHOST=$STOCK_CLUSTER USER
 
-for label in install-server setup-database setup-roles; do
+for label in install-server setup-database; do
   bash -ec "$("$support/manual.py" example "$label")" >/dev/null
 done
 umask 077

@@ -140,6 +140,8 @@ class Store {
   #mark = '';
   /** The quoted role that has last looked for our functions. */
   #role = '';
+  /** The quoted schema in which it has found them. */
+  #schema = '';
 
   /** The milliseconds for which a concurrent retry waits. The first request reads the setting. */
   waitTimeout = 10_000;
@@ -292,7 +294,7 @@ class Store {
   async #checkGrant(error, connection, before = []) {
     if (error.code !== NO_PRIVILEGE) return;
     const rows = await connection.run([...before, CURRENT_ROLE]).catch(() => []);
-    throw logError(new MissingGrant(rows.at(-1)?.[0] ?? this.#role, error));
+    throw logError(new MissingGrant(rows.at(-1)?.[0] ?? this.#role, this.#schema, error));
   }
 
   /** @param {any} error of idempotency_open */
@@ -308,6 +310,7 @@ class Store {
     const found = await findInstallation(connection);
     if (!found) throw installationError(NO_FUNCTIONS);
     this.#role = found.role;
+    this.#schema = found.schema;
     // If the role may not use that schema, the server says so here.
     await checkVersion(connection, found);
     const texts = textsFor(found.schema);

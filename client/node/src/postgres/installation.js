@@ -33,13 +33,13 @@ const IS_GONE = ['42883', '3F000'];
 class MissingGrant extends Error {
   /**
    * @param {string} role quoted
+   * @param {string} schema quoted
    * @param {Error} cause
    */
-  constructor(role, cause) {
+  constructor(role, schema, cause) {
     super(
       `pg-idempotency: The role ${role} may not use pg_idempotency (${cause.message}). Run as an ` +
-        `administrator: GRANT idempotency_app TO ${role}; If that role was created after the ` +
-        'installation, install again, which grants its privileges.',
+        `administrator: SELECT ${schema}.idempotency_grant('${role.replaceAll("'", "''")}');`,
       { cause },
     );
   }

@@ -25,15 +25,15 @@ class Doomed(RuntimeError):
 class MissingGrant(Doomed):
     """PostgreSQL has refused one of our statements to the role of the service."""
 
-    def __init__(self, role: str, message: str) -> None:
-        super().__init__(role, message)
-        self.role, self.message = role, message
+    def __init__(self, role: str, schema: str, message: str) -> None:
+        super().__init__(role, schema, message)
+        self.role, self.schema, self.message = role, schema, message
 
     def __str__(self) -> str:
+        argument = self.role.replace("'", "''")
         return (
             f"The role {self.role} may not use pg_idempotency ({self.message}). Run as an "
-            f"administrator: GRANT idempotency_app TO {self.role}; If that role was created after "
-            "the installation, install again, which grants its privileges."
+            f"administrator: SELECT {self.schema}.idempotency_grant('{argument}');"
         )
 
 

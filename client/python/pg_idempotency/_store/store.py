@@ -224,7 +224,7 @@ class Store:
 
     def _check_grant(self, error: Exception) -> None:
         if sqlstate_of(error) == INSUFFICIENT_PRIVILEGE:
-            raise MissingGrant(self._role, message_of(error)) from error
+            raise MissingGrant(self._role, self._last_schema, message_of(error)) from error
 
     def _needs_update(self, found: str) -> Doomed:
         how = self._how_to_install
@@ -240,6 +240,7 @@ class Store:
         if not (found := query(FIND_SCHEMA, {})):
             raise self._needs_update(MISSING)
         ((schema, _, self._role),) = found
+        self._last_schema = schema
         version = _version_in(query, schema)  # fails if the role may not use the schema
         if _is_too_old(version):
             raise self._needs_update(f"this database has version {version}")
@@ -251,6 +252,7 @@ class Store:
         if not (found := query(FIND_SCHEMA, {})):
             return None
         ((schema, is_usable, self._role),) = found
+        self._last_schema = schema
         if not is_usable or _is_too_old(_version_in(query, schema)):
             return None
         return self._load(query, schema)
@@ -260,12 +262,12 @@ class Store:
         wait_timeout, self.error_url, usual, after_set_constraints = settings
         self.wait_timeout = float(wait_timeout)
         functions = Functions(schema, Checks(usual, after_set_constraints, self._forget))
-        self._last_schema, self._functions = schema, functions
+        self._functions = functions
         return functions
 
 
 def current_role(query: Query) -> str:
-    """Its name, quoted for a GRANT."""
+    """Its name, quoted as an identifier."""
     return str(query(ROLE, {})[0][0])
 
 

@@ -49,6 +49,7 @@ test_migration() { # LABEL
   "$apps/stock_shop.sh"
   cp -r migrations sql "$checkout"
   test_that "$1 installs" run_example "$1"
+  test_that "$1: the service gets access" run_example go-grant
   read -ra settings < <(tests/support/manual.py example go-environment)
   start_http_server env "${settings[@]}" "$shop/hello" -listen 127.0.0.1:0
   test_that "$1: the example takes an order" gets_order first 1

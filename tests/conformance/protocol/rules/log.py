@@ -164,24 +164,31 @@ def cookie_that_is_replayed_is_not_logged(t: Trial) -> None:
     expect(lines_with(t, "/listed", "cookie"), earlier, "lines about cookies")
 
 
+def our_schema(t: Trial) -> str:
+    find = "SELECT pronamespace::regnamespace::text FROM pg_proc WHERE proname = 'idempotency_open'"
+    return str(t.value(find))
+
+
 @contextmanager
 def without_the_grant(t: Trial, route: str) -> Iterator[str]:
-    """Takes idempotency_app from the role of the service, and yields the name of that role."""
+    """Takes the keys from the service's role, and yields the statement that gives them back."""
     ask = script(write(), action("query", "SELECT quote_ident(current_user)"))
     [role] = t.post(ask, route, key=new_key()).json()
-    t.execute(f"REVOKE idempotency_app FROM {role}")
+    schema, argument = our_schema(t), role.replace("'", "''")
+    grant = f"SELECT {schema}.idempotency_grant('{argument}');"
+    t.execute(f"REVOKE ALL ON {schema}.idempotency_keys FROM {role}")
+    t.execute(f"REVOKE USAGE ON SCHEMA {schema} FROM {role}")
     try:
-        yield role
+        yield grant
     finally:
-        t.execute(f"GRANT idempotency_app TO {role}")
+        t.execute(grant)
 
 
 @rule_for_both("log", "grants")
 def missing_grant_is_logged_with_its_role(t: Trial, route: str) -> None:
     earlier_lines = len(t.log_lines())
-    with without_the_grant(t, route) as role:
+    with without_the_grant(t, route) as grant:
         expect(t.post(ORDER, route).status, 500, "status")
-    grant = f"GRANT idempotency_app TO {role}"
     t.wait_until(
         lambda: grant in "\n".join(t.log_lines()[earlier_lines:]), f'a line with "{grant}"'
     )

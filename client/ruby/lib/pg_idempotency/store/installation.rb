@@ -7,7 +7,6 @@ class PgIdempotency
     FILE = File.expand_path('../../../schema.sql', __dir__)
     # The part of schema.sql that we run. The rest opens a transaction and sets values for psql.
     PLAIN_SQL = /^-- \+pg_idempotency Begin(.*)^-- \+pg_idempotency End/m
-    OTHER_DATABASES = 'services of other databases can read the responses'.freeze
     FIND = <<~SQL.freeze
       SELECT nspname, nspname = ANY (pg_catalog.current_schemas(false)) AS is_visible
       FROM pg_catalog.pg_proc
@@ -51,13 +50,10 @@ class PgIdempotency
 
     # From Rails 8.2 on, Active Record drops PostgreSQL's warnings unless the application has an
     # action for them. We print them, because our warnings tell the operator about privileges.
-    # The action never gets the one about other databases, because it may raise, and a server with
-    # databases for development and test would then refuse the installation.
     def self.showing_warnings(raw)
       has_action = ActiveRecord.try(:db_warnings_action)
       previous = raw.set_notice_receiver do |notice|
-        is_for_action = has_action && previous && !notice.error_message.include?(OTHER_DATABASES)
-        is_for_action ? previous.call(notice) : warn(notice.error_message)
+        has_action && previous ? previous.call(notice) : warn(notice.error_message)
       end
       begin
         yield

@@ -15,8 +15,7 @@ class PgIdempotency
                    'PgIdempotency.install(connection) in a migration.'.freeze
     MISSING = 'its functions are missing in this database, or are those of version 1.0'.freeze
     NOT_GRANTED = 'The role %<role>s may not use pg_idempotency (%<message>s). Run as an ' \
-                  'administrator: GRANT idempotency_app TO %<role>s; If that role was created ' \
-                  'after the installation, install again, which grants its privileges.'.freeze
+                  "administrator: SELECT %<schema>s.idempotency_grant('%<argument>s');".freeze
     # A schema that the role may not use comes last. Its first use then fails with 42501, so a
     # missing grant does not look like a missing installation. An installation that is too old can
     # lack idempotency_open, and still tell us its version.
@@ -82,10 +81,12 @@ class PgIdempotency
       pool = lease.pool
       return pool.idempotency_store if pool.idempotency_store
 
-      store = new(lease.driver(log))
+      driver = lease.driver(log)
+      schema = driver.value(FIND_SCHEMA) or raise format(NEEDS_UPDATE, found: MISSING)
+      store = new(driver, schema)
       FIRST_USE.synchronize { pool.idempotency_store ||= store }
     rescue PG::Error => e
-      log_missing_grant(e, lease, log)
+      log_missing_grant(e, lease, log, schema)
       lease.discard_if_lost
       raise
     ensure
@@ -94,9 +95,13 @@ class PgIdempotency
 
     # Logs the remedy if the error is a missing privilege. Pass only errors of our own statements,
     # after their transaction has ended.
-    def self.log_missing_grant(error, lease, log)
+    def self.log_missing_grant(error, lease, log, schema = lease.pool.idempotency_store&.schema)
       failure = Failure.of(error)
-      log.error(format(NOT_GRANTED, role: lease.role, message: failure.message)) if failure&.denied?
+      return unless schema && failure&.denied?
+
+      role = lease.role
+      log.error(format(NOT_GRANTED, role: role, message: failure.message, schema: schema,
+                                    argument: role.gsub("'", "''")))
     end
 
     # The turns of the requests that this process runs in this database.
@@ -105,8 +110,11 @@ class PgIdempotency
     # The URL for the member type of a problem. {code} in it stands for the problem's code.
     attr_reader :error_url
 
-    def initialize(driver)
-      @schema = driver.value(FIND_SCHEMA) or raise format(NEEDS_UPDATE, found: MISSING)
+    # The quoted schema of our functions.
+    attr_reader :schema
+
+    def initialize(driver, schema)
+      @schema = schema
       check_version(driver)
       @turns = Turns.new(driver.value(<<~SQL).to_f)
         SELECT extract(epoch FROM coalesce(

@@ -188,7 +188,7 @@ final class Store {
       if (failure.is("42883|3F000")) { // the functions have been moved or dropped
         cache.installation = null;
       }
-      throw failure.is("42501") ? missingGrant(known.role(), failure.getMessage()) : failure;
+      throw failure.is("42501") ? missingGrant(known, failure.getMessage()) : failure;
     }
   }
 
@@ -208,7 +208,7 @@ final class Store {
       throw new Failure("The database has no function idempotency_open. Install pg_idempotency.");
     }
     if (!found.isUsable()) {
-      throw missingGrant(found.role(), "it lacks USAGE on the schema " + found.schema());
+      throw missingGrant(found, "it lacks USAGE on the schema " + found.schema());
     }
     Optional<String> refusal = Installation.refusalOf(versionOf(found));
     if (refusal.isPresent()) {
@@ -236,12 +236,12 @@ final class Store {
     }
   }
 
-  private static Failure missingGrant(String role, String reason) {
+  private static Failure missingGrant(Found found, String reason) {
     String advice =
-        "The role %s may not use pg_idempotency (%s). Run as an administrator: GRANT"
-            + " idempotency_app TO %1$s; If that role was created after the installation, install"
-            + " again, which grants its privileges.";
-    return new Failure(advice.formatted(role, reason));
+        "The role %s may not use pg_idempotency (%s). Run as an administrator: SELECT"
+            + " %s.idempotency_grant('%s');";
+    String argument = found.role().replace("'", "''");
+    return new Failure(advice.formatted(found.role(), reason, found.schema(), argument));
   }
 
   /** Returns the first row, or null if there is none. */
