@@ -11,6 +11,8 @@ start_server
 new_database extension migrations
 new_database portable
 migrations/migrate portable dbname=portable >/dev/null
+# A superuser would skip the privilege check of each function in each expression.
+sql postgres 'CREATE ROLE counted LOGIN'
 for database in extension portable; do
   sql "$database" 'CREATE TABLE effects (id uuid DEFAULT gen_random_uuid(), note text)' \
     'CREATE TABLE inbox (consumer text, id text, at timestamptz DEFAULT now(), PRIMARY KEY (consumer, id))' \
@@ -20,10 +22,8 @@ for database in extension portable; do
       SELECT id, gen_random_uuid(), 'orders.create', sha256('x'), 'completed', 204, now() + '1 day' FROM principals, generate_series(1, 100)" \
     "INSERT INTO principals SELECT gen_random_uuid() FROM generate_series(1, 5000)" ANALYZE \
     'CREATE SCHEMA tenant_0' 'CREATE SCHEMA tenant_1' 'GRANT USAGE ON SCHEMA tenant_0, tenant_1 TO PUBLIC' \
-    'GRANT ALL ON effects, inbox TO idempotency_app'
+    'GRANT ALL ON effects, inbox TO counted' "SELECT FROM idempotency_grant('counted')"
 done
-# A superuser would skip the privilege check of each function in each expression.
-sql postgres 'CREATE ROLE counted LOGIN IN ROLE idempotency_app'
 bin=$(cat "$cluster/bindir")
 stop_server() { tests/support/cluster.sh as "$cluster" "$bin/pg_ctl" --pgdata="$cluster/data" --mode=fast --wait stop >/dev/null; }
 stop_server

@@ -77,8 +77,7 @@ class Server:
         )
         database.execute(
             f"""
-            GRANT idempotency_app TO service;
-            GRANT INSERT ON principals TO service;
+            SELECT idempotency_grant('service');
             GRANT CREATE ON SCHEMA public TO service;
             SET LOCAL ROLE service;
             {workload.TABLES}

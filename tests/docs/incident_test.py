@@ -48,11 +48,12 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
     with stock_server() as server:
         shop = Shop(server, tmp_path)
         shop.create_database()
-        shop.create_roles()
         shop.sql("shop_owner", script("idempotency"), autocommit=False)
+        shop.sql("shop_owner", example("access"))
         shop.create_operators()
         shop.psql("shop_owner", example("production-keep-cases"))
-        shop.psql("shop_owner", example("setup-search-path") + example("row-level-security"))
+        policies = example("row-level-security") + example("row-level-security-operator")
+        shop.psql("shop_owner", example("setup-search-path") + policies)
         shop.psql("shop_owner", TABLES + example("incident-column"))
         yield shop
 
@@ -90,7 +91,7 @@ def open_cases(shop: Shop) -> int:
 
 
 def test_each_client_has_paid_once(shop: Shop, service: Service) -> None:
-    assert "idempotency_worker" in shop.psql(
+    assert "policy" in shop.psql(
         "shop_app", "SELECT FROM idempotency.idempotency_unknown_outcomes()"
     )
     assert shop.psql("on_call", example("incident-prolong")) == str(CASES)

@@ -18,6 +18,12 @@ tar --create "${product[@]}" | tar --extract --directory="$tree"
 tests/support/release.sh unpack "$last" "$tree" '*.md'
 export BUILD=$build
 
+# The changelog's upgrade step: idempotency_grant replaces the groups in the release's set-up.
+grant=$(tests/support/manual.py example go-grant)
+sed -i -e "/^SELECT idempotency.idempotency_install/{n;s/.*/$(tests/support/manual.py example access)/;}" \
+  -e "/^migrations.migrate portable .*shop_owner/a $grant" -e 's/ IN ROLE idempotency_worker//' \
+  -e "/^ *'umask 077; cd/a psql shop -c \"$(tests/support/manual.py example setup-cron-owner)\"" "$tree/docs/operating.md"
+
 first_screens() (
   cd "$tree"
   . tests/docs/first_screen.sh
@@ -42,6 +48,7 @@ go_example() (
   cp "$tree/$apps/go/hello/main.go" "$work/shop"
   driver=github.com/jackc/pgx/v5/stdlib@$(go -C "$apps/go" list -m -f '{{.Version}}' github.com/jackc/pgx/v5)
   env --chdir "$work/shop" bash -e -c "go mod init shop; $(example go-install); go get $driver; go build -o hello .; $(example go-migrate)" || exit
+  bash -ec "$grant"
   read -ra settings < <(example go-environment)
   start_http_server env "${settings[@]}" "$work/shop/hello" -listen 127.0.0.1:0
   order=(curl --silent -X POST -u ann:secret -H 'Idempotency-Key: first' "$url/orders")

@@ -38,8 +38,6 @@ ROLES = """
     CREATE ROLE anon NOINHERIT;
     CREATE ROLE authenticated;
     CREATE ROLE authenticator LOGIN PASSWORD 'secret' NOINHERIT IN ROLE anon, authenticated;
-    CREATE ROLE idempotency_app;
-    CREATE ROLE idempotency_worker;
     CREATE ROLE owner LOGIN PASSWORD 'secret';
     ALTER ROLE postgres PASSWORD 'secret'"""
 APPLICATION = """
@@ -310,13 +308,12 @@ def follow_the_hint(recipe: str) -> None:
         sql(str(error.diag.message_hint).removeprefix("Run: "), user="postgres")
     else:
         raise AssertionError("the recipe has accepted open tables")
-    # Other services keep their privileges.
-    sql("SET ROLE idempotency_app; SELECT idempotency_setting('key_ttl')", user="postgres")
 
 
 def install(owner: str, command: str) -> None:
     new_database(owner, command)
     if "--schema" not in command:
+        sql("GRANT ALL ON ALL TABLES IN SCHEMA public TO anon, authenticated")
         follow_the_hint(RECIPE)
     for block in RECIPE, manual.example("postgrest-operation"), OPERATIONS:
         sql(block)

@@ -55,17 +55,12 @@ def bare_shop(server: Server, tmp_path: Path) -> Shop:
 
 
 @pytest.fixture
-def shop_with_roles(bare_shop: Shop) -> Shop:
-    bare_shop.create_roles("admin")
-    return bare_shop
-
-
-@pytest.fixture
-def shop(shop_with_roles: Shop) -> Shop:
+def shop(bare_shop: Shop) -> Shop:
     """It has the SQL-only installation, and the operators' roles."""
-    install(shop_with_roles)
-    shop_with_roles.create_operators("admin")
-    return shop_with_roles
+    install(bare_shop)
+    grant_access(bare_shop)
+    bare_shop.create_operators("admin")
+    return bare_shop
 
 
 @pytest.fixture
@@ -86,8 +81,13 @@ def install(shop: Shop) -> None:
     shop.sql("shop_owner", script("idempotency"), autocommit=False)
 
 
+def grant_access(shop: Shop) -> None:
+    shop.sql("shop_owner", manual.example("access"))
+
+
 def is_usable(shop: Shop) -> bool:
-    """Whether the service can use the installation, which is the SQL-only one."""
+    """Whether the service can use the installation, the SQL-only one, once it is granted access."""
+    grant_access(shop)
     query = """SELECT idempotency.idempotency_version(),
         has_table_privilege('idempotency.idempotency_keys', 'INSERT')"""
     [(version, may_insert)] = shop.sql("shop_app", query)
@@ -154,20 +154,18 @@ def test_page_defines_each_event_of_the_packages() -> None:
 # Roles.
 
 
-def test_roles_that_come_too_late_need_another_installation(bare_shop: Shop) -> None:
+def test_service_has_no_access_until_it_is_granted(bare_shop: Shop) -> None:
     install(bare_shop)
-    bare_shop.create_roles("admin")
     with pytest.raises(InsufficientPrivilege):
         keys(bare_shop)
-    install(bare_shop)
     assert is_usable(bare_shop)
 
 
 def test_missing_grant_alerts_and_names_its_remedy(shop: Shop, start: Start) -> None:
-    shop.sql("admin", "REVOKE idempotency_app FROM shop_app")
+    shop.sql("admin", "REVOKE ALL ON idempotency.idempotency_keys FROM shop_app")
     service = start()
     assert service.post("/refunds", KEY).status == 500
-    grant = "GRANT idempotency_app TO shop_app"
+    grant = "SELECT idempotency.idempotency_grant('shop_app');"
     assert grant in service.log.read_text()
     shop.sql("admin", grant)
     assert service.post("/refunds", KEY).status == 201
@@ -200,8 +198,8 @@ def test_limits_for_failovers_leave_a_retry_time_to_wait(shop: Shop) -> None:
 # Migrations. The projects for Django and Rails also run their part of "Your own tests".
 
 
-def test_node_installs(shop_with_roles: Shop) -> None:
-    shop = shop_with_roles
+def test_node_installs(bare_shop: Shop) -> None:
+    shop = bare_shop
     shop.write("package.json", "{}")
     options = "--prefer-offline --no-audit --install-links"
     shop.shell("shop_owner", f"npm install {options} pg {ROOT}/client/node")
@@ -209,8 +207,8 @@ def test_node_installs(shop_with_roles: Shop) -> None:
     assert is_usable(shop)
 
 
-def test_django_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) -> None:
-    shop = shop_with_roles
+def test_django_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> None:
+    shop = bare_shop
     shop.shell("shop_owner", "/usr/bin/python3 -m django startproject shop .")
     shutil.copytree(ROOT / "tests/docs/django_shop", shop.folder / "shop", dirs_exist_ok=True)
     settings = (
@@ -226,8 +224,8 @@ def test_django_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) 
     assert "Ran 1 test" in shop.shell("shop_owner", "/usr/bin/python3 manage.py test")
 
 
-def test_rails_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) -> None:
-    shop = shop_with_roles
+def test_rails_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> None:
+    shop = bare_shop
     options = "--minimal --skip-bundle --skip-git --skip-listen"
     shop.shell("shop_owner", f"rails new . --api --database postgresql {options}")
     gems = [f"gem '{name}', require: false\n" for name in ("activerecord", "pg", "railties")]
@@ -251,8 +249,8 @@ def test_rails_installs_and_passes_the_test_of_the_page(shop_with_roles: Shop) -
 
 
 @pytest.fixture
-def alembic_shop(shop_with_roles: Shop) -> Shop:
-    shop = shop_with_roles
+def alembic_shop(bare_shop: Shop) -> Shop:
+    shop = bare_shop
     url = "sqlalchemy.url = postgresql+psycopg2://"
     shop.shell("shop_owner", "/usr/bin/python3 -m alembic init db")
     shop.shell("shop_owner", f"sed -i 's|^sqlalchemy.url.*|{url}|' alembic.ini")

@@ -146,7 +146,7 @@ paste_sentence() { # PLACE CODE
     'make '[a-z-]*) test_commands "$1" type_command "$2" ;;
     'migrations/migrate '*user=shop_owner*) [ "$installer" != shop_owner ] || test_commands "$1" type_command "$2" ;;
     'migrations/migrate '*dbname=shop*) test_commands "$1" type_command "$2" ;;
-    'SELECT '*\(* | 'SELECT '*' FROM '* | 'CALL '[a-z]* | 'VACUUM '[a-z]* | 'REINDEX '[A-Z]* | 'ALTER '[A-Z]*' '[a-z]* | 'GRANT idempotency_app TO '[a-z]*)
+    'SELECT '*\(* | 'SELECT '*' FROM '* | 'CALL '[a-z]* | 'VACUUM '[a-z]* | 'REINDEX '[A-Z]* | 'ALTER '[A-Z]*' '[a-z]*)
       test_that "$1: $2" statement_works "$2"
       ;;
   esac

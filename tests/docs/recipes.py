@@ -493,7 +493,6 @@ def main():
         folder.mkdir()
         shop = Shop(server, folder)
         shop.create_database()
-        shop.create_roles()
         shop.psql("shop_owner", "DROP TABLE orders")  # the page has its own
         os.environ.update(shop.environment("shop_owner"), PGDATABASE="shop")
         package = subprocess.run(["npm", "pack", "--silent", "--pack-destination", name, "./client/node"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()

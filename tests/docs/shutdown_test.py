@@ -236,7 +236,6 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     with stock_server() as server, pytest.MonkeyPatch.context() as patch:
         reader = Shop(server, tmp_path_factory.mktemp("reader"))
         reader.create_database()
-        reader.create_roles()
         reader.shell("shop_owner", manual.example("setup-sql-only"))
         reader.psql("shop_owner", OUTAGE)
         variables = {"PGHOST": "127.0.0.1", "PGPORT": server.port, "PGDATABASE": "shop"}

@@ -184,7 +184,8 @@ TEST_F(AtMostOnceTest, LastingFaultWithItsSqlstateIsA500) {
 TEST_F(AtMostOnceTest, RoleWithoutPrivilegesIsToldWhatToGrant) {
     idempotency::Pool as_stranger(database.conninfo() + " options=-crole=pg_monitor", 1);
     EXPECT_EQ(order(request(key), AtMostOnce(as_stranger, {.observer = &observer})).status, 500);
-    EXPECT_THAT(observer.events(), testing::ElementsAre(testing::HasSubstr("GRANT idempotency_app TO pg_monitor;")));
+    EXPECT_THAT(observer.events(),
+                testing::ElementsAre(testing::HasSubstr("SELECT public.idempotency_grant('pg_monitor');")));
 }
 
 TEST_F(AtMostOnceTest, SchemaThatTheRoleMayNotUseIsNoMissingInstallation) {
@@ -193,7 +194,8 @@ TEST_F(AtMostOnceTest, SchemaThatTheRoleMayNotUseIsNoMissingInstallation) {
     const int status = order(request(key), AtMostOnce(as_stranger, {.observer = &observer})).status;
     database.value("GRANT USAGE ON SCHEMA public TO PUBLIC");
     EXPECT_EQ(status, 500);
-    EXPECT_THAT(observer.events(), testing::ElementsAre(testing::HasSubstr("GRANT idempotency_app TO pg_monitor;")));
+    EXPECT_THAT(observer.events(),
+                testing::ElementsAre(testing::HasSubstr("SELECT public.idempotency_grant('pg_monitor');")));
 }
 
 TEST_F(AtMostOnceTest, DestructorWaitsForAResponseThatIsStoredLate) {

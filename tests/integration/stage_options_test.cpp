@@ -138,13 +138,13 @@ TEST_F(PreparedStatements, ThatAreForgottenDoNotFillTheServersMemory) {
 
 namespace {
 
-/// Row-level security as docs/operating.md#roles has it, for a role that is no superuser.
+/// Row-level security as docs/operating.md#row-level-security has it, for a role that is no superuser.
 class AtBegin : public StageTest {
 protected:
     AtBegin() {
         database.value(read_manual("example row-level-security"));
-        database.value("CREATE ROLE " + database.name() + " LOGIN IN ROLE idempotency_app; GRANT ALL ON effects TO " +
-                       database.name());
+        database.value("CREATE ROLE " + database.name() + " LOGIN; GRANT ALL ON effects TO " + database.name());
+        database.value("SELECT idempotency_grant('" + database.name() + "')");
         options.at_begin = [](idempotency::Transaction& transaction, const idempotency::Actor& by) {
             transaction.queue("SELECT set_config('app.principal', $1, true)", {by.principal_id});
         };

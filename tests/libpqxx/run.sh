@@ -48,7 +48,7 @@ start_server -c deadlock_timeout=50ms
 sql postgres 'CREATE ROLE service LOGIN' 'CREATE ROLE conformance_visitor ROLE service'
 new_database test
 migrations/migrate "$installation" dbname=test >/dev/null
-sql test 'GRANT idempotency_app TO service' 'GRANT INSERT ON principals TO service'
+sql test "SELECT FROM idempotency_grant('service')"
 psql --no-psqlrc --quiet --dbname test --file tests/conformance/protocol/setup.sql --file "$here/setup.sql"
 
 hand_over_to_pytest SERVICE="$work/service" PROGRAMS="$programs"

@@ -26,6 +26,6 @@ sql postgres 'ALTER ROLE postgres RENAME TO founder' # so that no test can rely 
 stop_autovacuum
 installcheck 'on a new server'
 
-sql postgres 'CREATE ROLE idempotency_app' 'CREATE ROLE idempotency_worker' \
-  'CREATE ROLE app LOGIN IN ROLE idempotency_app'
-installcheck 'on a server that has our roles'
+sql postgres 'CREATE DATABASE shop'
+migrations/migrate up dbname=shop >/dev/null
+installcheck 'on a server that has an installation'

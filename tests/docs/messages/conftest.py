@@ -50,7 +50,6 @@ def shop(
     with stock_server() as server:
         shop = Shop(server, tmp_path_factory.mktemp("shop"))
         shop.create_database()
-        shop.create_roles()
         owner, command = INSTALLATIONS[request.param]
         shop.shell(owner, command)
         shop.sql(owner, manual.example("setup-search-path") + manual.example("row-level-security"))

@@ -52,7 +52,7 @@ facts() { # CONNINFO
     "SELECT 'comment', pg_describe_object(classoid, objoid, 0), description FROM pg_description
      WHERE objoid IN (SELECT oid FROM pg_class WHERE relname IN ('principals', 'idempotency_keys', 'idempotency_waiting')
        UNION SELECT oid FROM pg_proc WHERE proname LIKE 'idempotency%') ORDER BY 2" \
-    "SELECT 'grant', relname, acl FROM pg_class, unnest(relacl) AS acl WHERE relname IN ('idempotency_keys', 'idempotency_waiting') AND acl::text NOT LIKE 'postgres=%' ORDER BY relname, acl::text" \
+    "SELECT 'grant', relname, acl FROM pg_class, unnest(relacl) AS acl WHERE relname IN ('idempotency_keys', 'idempotency_waiting') AND acl::text !~ '^(postgres|idempotency_owner)=' ORDER BY relname, acl::text" \
     "SELECT 'grant', proname, acl FROM pg_proc, unnest(proacl) AS acl WHERE proname LIKE 'idempotency%' ORDER BY proname, acl::text" \
     "SELECT 'view', pg_get_viewdef('idempotency_waiting'::regclass), reloptions FROM pg_class WHERE oid = 'idempotency_waiting'::regclass" \
     "SELECT 'row', p FROM principals AS p ORDER BY id" \
@@ -66,8 +66,8 @@ same_facts() { # CONNINFO: those in $work/facts
 has_facts() {
   local fact
   for fact in 'extension|pg_idempotency|' 'member|function ' 'FOREIGN KEY (principal_id) REFERENCES' 'CHECK ((state = ANY' 'btree (expires_at)' \
-    'comment|table ' 'comment|function ' 'grant|idempotency_keys|idempotency_app=arwd' 'grant|idempotency_begin|idempotency_app=X' \
-    'grant|idempotency_waiting|idempotency_worker=r' 'row|(00000000-0000-7000-8000-0000000000aa,'; do
+    'comment|table ' 'comment|function ' 'grant|idempotency_keys|pg_database_owner=arwd' 'grant|idempotency_begin|pg_database_owner=X' \
+    'grant|idempotency_waiting|pg_database_owner=r' 'row|(00000000-0000-7000-8000-0000000000aa,'; do
     grep -qF -e "$fact" "$work/facts" || { echo "no fact: $fact"; return 1; }
   done
 }

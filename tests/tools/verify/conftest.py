@@ -21,9 +21,11 @@ def databases() -> Iterator[None]:
             "psql -Xq -c 'CREATE DATABASE extension' -c 'CREATE DATABASE portable'",
             "migrations/migrate up dbname=extension migrations",
             "migrations/migrate portable dbname=portable --schema idempotency",
+            "createuser service",
+            """psql -Xq extension -c "SELECT FROM idempotency_grant('service')" """,
+            """psql -Xq portable -c "SELECT FROM idempotency.idempotency_grant('service')" """,
         ):
             subprocess.run(command, shell=True, cwd=ROOT, check=True)
-        sql("CREATE ROLE service LOGIN IN ROLE idempotency_app")
         yield
 
 
