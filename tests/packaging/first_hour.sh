@@ -44,8 +44,8 @@ psql_with() { # OPTIONS LABEL...
 typed() { printf '%s\0' "$@"; }                                                             # COMMAND...
 save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$'\nFILE'; } # LABEL FILE
 {
-  commands_of start-build install-server setup-database setup-examples setup-cron-load
-  typed add_neighbours
+  commands_of start-build install-server setup-database setup-examples
+  typed load_pg_cron add_neighbours
   commands_of setup-command start-folder
   save start-source main.cpp
   save start-cmake CMakeLists.txt
@@ -65,7 +65,8 @@ save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$
   commands_of readme-demo
   # On a new machine, the database, its login and pg_cron come before the last command.
   commands_of readme-install | head --zero-terminated --lines=-1
-  commands_of install-server setup-database setup-examples setup-cron-load
+  commands_of install-server setup-database setup-examples
+  typed load_pg_cron
   commands_of readme-install | tail --zero-terminated --lines=1
   typed job_has_run
   commands_of readme-user
@@ -96,6 +97,10 @@ replays() { # the second request gets the first response
 job_has_run() { psql postgres -Atc "SELECT status FROM cron.job_run_details WHERE database = 'shop'" | grep -x succeeded; }
 has_cleaned_up() { [ "$(psql shop -Atc 'SELECT count(*) FROM idempotency.idempotency_keys')" = 0 ]; }
 has_orders() { [ "$(psql shop -Atc 'SELECT count(*) FROM orders')" = "$1" ]; }
+load_pg_cron() { # with the commands that setup prints
+  sudo -u postgres pg_idempotency setup shop --service shop_app >~/said 2>&1
+  [ $? = 3 ] && eval "$(sed -n 's/^  sudo /sudo /p' ~/said)"
+}
 add_neighbours() { # another application with a job of its own, and a reporting login
   psql postgres --set ON_ERROR_STOP=1 <<'SQL' &&
 CREATE ROLE wiki LOGIN PASSWORD 'wiki';
@@ -121,14 +126,11 @@ done 3<"$1"
 SHELL
 chroot "$machine" chown -R dev /home/dev
 
-in_image() { tests/support/chroot.sh run "$work/$1" "PGPORT=$(free_port) /home/dev/pg_idempotency/tests/packaging/image.sh ${*:2}"; } # MACHINE STAGE [FILE]
-cp -a "$machine" "$work/production"
-tests/support/manual.py example container >"$work/production/root/container"
-test_that 'the Dockerfile builds the extension' in_image production extension
-cp -a "$work/production" "$work/default"
-test_that 'its default target has the tables, and says how to restore' in_image default default
-test_that 'its target production installs nothing, and can be set up' in_image production production /root/container
-rm -rf --one-file-system "$work/default" "$work/production"
+cp -a "$machine" "$work/image"
+for label in container container-init; do tests/support/manual.py example "$label" >"$work/image/root/$label"; done
+test_that 'the image installs nothing, and can be set up' tests/support/chroot.sh run "$work/image" \
+  "PGPORT=$(free_port) /home/dev/pg_idempotency/tests/packaging/image.sh /root/container /root/container-init"
+rm -rf --one-file-system "$work/image"
 
 cp -a "$machine" "$work/tutorial"
 tests/support/chroot.sh run "$work/tutorial" 'su dev --login --command "bash ~/type ~/tutorial"' || failed=1
