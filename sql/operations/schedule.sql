@@ -52,15 +52,15 @@ BEGIN
       DETAIL = 'The scheduled cleanup is a job of pg_cron. '
         'CALL idempotency_cleanup() works without it. '
         'The job logs in like a client, so give its role a password, and put that into the '
-        '.pgpass of the server''s system user: see docs/setup.md#delete-expired-keys. '
+        '.pgpass of the server''s system user: see docs/operating.md#by-hand. '
         'After you have scheduled a job, confirm its first run in cron.job_run_details.',
       HINT = CASE
         -- Whoever controls our schema decides what the job runs, so it must not be a superuser's.
         WHEN cron_database = current_database() THEN
           'As a superuser, run: CREATE EXTENSION pg_cron; A login that dumps this database then '
-          'needs BYPASSRLS. Call this function again as a restricted member of idempotency_worker.'
+          'needs BYPASSRLS. Call this function again as a worker that is not a superuser.'
         WHEN cron_is_loaded THEN format(
-          'Choose a member of idempotency_worker that is not a superuser, and schedule its job in '
+          'Choose a worker that is not a superuser, and schedule its job in '
             'the database %s. The schedule is %L, and the command is %L.',
           coalesce(quote_ident(cron_database), 'that cron.database_name names, usually postgres'),
           schedule, command)
@@ -80,7 +80,8 @@ BEGIN
     RAISE 'role "%" cannot log in', CURRENT_USER USING
       ERRCODE = 'object_not_in_prerequisite_state',
       DETAIL = 'pg_cron runs a job in a session of the role that scheduled it.',
-      HINT = 'Schedule the cleanup as a role with LOGIN that is a member of idempotency_worker.';
+      HINT = format('Schedule the cleanup as a role with LOGIN, after this grant: '
+        'SELECT %s.idempotency_grant(''ROLE'', ''worker'');', home);
   END IF;
   -- Remove an old job that is switched off or runs in another database, because cron.schedule would
   -- leave it that way.

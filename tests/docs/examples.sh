@@ -20,23 +20,25 @@ fi
 parts=$work/parts
 for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$page"; done
 
+# What setup would ask for. Its own tests type the commands that it prints.
+load_pg_cron() { sudo pg_conftool set shared_preload_libraries pg_cron && sudo service postgresql restart; }
 read_page() { # PAGE extension|sql-only
   local first_role=shop_app
   start_afresh
   [ "$1" = docs/setup.md ] || create_database
   case "$1 $2" in
-    docs/setup.md*) ;;
-    README.md*) earlier_commands setup-cron-load ;;
-    docs/upgrading.md*) earlier_commands setup-extension setup-cron-load setup-cron ;;
+    docs/setup.md* | README.md*) load_pg_cron ;;
+    docs/upgrading.md*) load_pg_cron && earlier_commands setup-extension setup-cron ;;
     docs/getting-started.md*) # it continues the README, whose setup would wait a minute for the job
       first_role='a superuser'
-      earlier_commands setup-extension setup-cron-load setup-cron readme-user
+      load_pg_cron
+      earlier_commands setup-extension setup-cron readme-user
       example readme-sql | psql --no-psqlrc --set ON_ERROR_STOP=1 -h localhost -U shop_app shop >/dev/null
       ;;
     *extension) earlier_commands setup-extension ;;
     *sql-only)
       installer=shop_owner
-      earlier_commands setup-roles setup-sql-only
+      earlier_commands setup-sql-only
       ;;
   esac
   paste_page "$1 ($2)" "$parts/$1"/* || failed=1

@@ -1,27 +1,7 @@
 -- Step 3 of setup, in the database of pg_cron: schedules the cleanup, or completes the job that is
 -- there. It reads the setting idempotency_migrate.plan, which plan_job.sql has printed. It sets
--- idempotency_migrate.job to the job's id, and adds its changes to idempotency_migrate.report.
-DO $$
-DECLARE
-  report text := '';
-BEGIN
-  IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_cron') THEN
-    IF NOT current_setting('is_superuser')::boolean THEN
-      RAISE undefined_object USING
-        MESSAGE = format('the database %I does not have the extension pg_cron', current_database()),
-        HINT = 'Let an administrator create it. If cron.database_name names another database, you '
-          'need pg_monitor to read that setting.';
-    END IF;
-    CREATE EXTENSION pg_cron;
-    report := format(E'created the extension pg_cron in the database %I, so a login that dumps '
-      'that database now needs BYPASSRLS: see docs/production.md#backups\n', current_database());
-  ELSIF NOT has_schema_privilege('cron', 'USAGE') THEN
-    RAISE insufficient_privilege USING MESSAGE = 'you may not schedule jobs',
-      HINT = 'An administrator can allow that: see docs/production.md#with-pg_cron.';
-  END IF;
-  PERFORM set_config('idempotency_migrate.report', report, true);
-END
-$$;
+-- idempotency_migrate.job to the job's id, and idempotency_migrate.has_cleaner to whether the job
+-- has the restricted role. It adds its changes to idempotency_migrate.report.
 
 -- Finds the job: one with our command, or with our name and role. A running job of a superuser does
 -- not count, because the cleanup should have a restricted role.
@@ -62,17 +42,22 @@ BEGIN
   END IF;
 
   IF existing IS NULL THEN
-    EXECUTE format('CREATE ROLE %I LOGIN IN ROLE idempotency_worker', cleaner);
+    EXECUTE format('CREATE ROLE %I LOGIN', cleaner);
     PERFORM set_config('idempotency_migrate.report', format(
       E'%screated the role %I\n', current_setting('idempotency_migrate.report'), cleaner), true);
-  ELSIF NOT pg_has_role(existing, 'idempotency_worker', 'USAGE')
-    OR EXISTS (SELECT FROM pg_roles WHERE rolsuper AND pg_has_role(existing, oid, 'MEMBER'))
-  THEN
+  ELSIF NOT current_setting('idempotency_migrate.is_our_role')::boolean THEN
     RAISE duplicate_object USING MESSAGE = format('the role %s has another purpose', existing),
-      DETAIL = 'The job needs a member of idempotency_worker that cannot become a superuser.',
-      HINT = 'Schedule the job with another role: see docs/operating.md#by-hand.';
+      DETAIL = 'The job''s role can read every stored response, and must not be able to become a '
+        'superuser.',
+      HINT = 'Rename that role, or give the job another one: see docs/operating.md#by-hand.';
+  END IF;
+  IF shobj_description(to_regrole(quote_ident(cleaner)), 'pg_authid') IS NULL THEN
+    EXECUTE format('COMMENT ON ROLE %I IS %L', cleaner, plan ->> 'comment');
   END IF;
   EXECUTE format('GRANT CONNECT ON DATABASE %I TO %I', plan ->> 'database', cleaner);
+  -- A job without its role stops all jobs of pg_cron. PUBLIC has this privilege already, but now
+  -- PostgreSQL refuses to drop the role, even after the application's database is gone.
+  EXECUTE format('GRANT SELECT ON cron.job TO %I', cleaner);
 END
 $$;
 
@@ -82,9 +67,7 @@ DECLARE
   plan jsonb := current_setting('idempotency_migrate.plan');
   is_superuser boolean := current_setting('is_superuser');
   seconds integer := plan ->> 'seconds';
-  has_seconds boolean := (
-    SELECT string_to_array(substring(extversion FROM '^[0-9.]+'), '.')::integer[] >= '{1,5}'
-    FROM pg_extension WHERE extname = 'pg_cron');
+  has_seconds boolean := current_setting('idempotency_migrate.has_seconds');
   wanted text := CASE
     WHEN seconds < 60 AND has_seconds THEN seconds || ' seconds'
     WHEN seconds = 86400 THEN '0 0 * * *'
@@ -109,9 +92,10 @@ BEGIN
     done := CASE WHEN job.jobid IS NULL THEN 'scheduled' ELSE format(
       E'the schedule was %s, which is not idempotency.cleanup_interval\nrescheduled', job.schedule)
     END;
-    job.jobid := cron.schedule_in_database(coalesce(job.jobname::text, plan ->> 'name'), wanted,
+    EXECUTE current_setting('idempotency_migrate.scheduler') INTO job.jobid
+    USING coalesce(job.jobname::text, plan ->> 'name'), wanted,
       coalesce(job.command, plan ->> 'command'), plan ->> 'database',
-      CASE WHEN is_superuser THEN coalesce(job.username, plan ->> 'cleaner') END);
+      coalesce(job.username, plan ->> 'cleaner');
     SELECT * INTO job FROM cron.job AS j WHERE j.jobid = job.jobid;
   END IF;
 
@@ -121,6 +105,8 @@ BEGIN
     done := 'corrected the port of';
   END IF;
   PERFORM set_config('idempotency_migrate.job', job.jobid::text, true),
+    set_config('idempotency_migrate.has_cleaner',
+      (is_superuser AND job.username = plan ->> 'cleaner')::text, true),
     set_config('idempotency_migrate.report', format('%s%s the job "%s": %s, as %I',
       current_setting('idempotency_migrate.report'), done, job.jobname, job.schedule, job.username),
       true);

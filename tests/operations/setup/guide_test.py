@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import socket
 import subprocess
 from pathlib import Path
@@ -95,13 +94,8 @@ def set_up(shop: Shop, way: str) -> str:
     """Returns the owner of our tables."""
     owner, command, shop.schema = INSTALLATIONS[way]
     shop.create_database()
-    if owner != SUPERUSER:
-        shop.create_roles()
     shop.shell(owner, command)
-    if way == "extension-public":
-        grants = re.findall(r"(?m)^(?:GRANT|REVOKE).*", example("setup-extension"))
-        shop.psql(SUPERUSER, "".join(grants))
-        shop.psql(SUPERUSER, example("notice-schema"))
+    shop.psql(owner, example("access"))
     shop.create_operators()
     return owner
 
@@ -153,18 +147,8 @@ def test_service_of_another_database_is_kept_out(shop: Shop) -> None:
     restore(shop)
     keys = "TABLE idempotency.idempotency_keys"
     assert shop.psql("blog_app", keys, "blog") == ""
-    assert "CONNECT privilege" in shop.psql("blog_app", keys, status=2)
+    assert "permission denied" in shop.psql("blog_app", keys, status=3)
     assert shop.shell(SUPERUSER, DOCTOR).startswith("ok:")
-
-
-def test_existing_database_stays_open_and_a_second_installation_says_so(shop: Shop) -> None:
-    shop.shell(SUPERUSER, "createdb shop")
-    shop.shell(SUPERUSER, example("setup-database"), status=1)
-    assert "WARNING" not in shop.shell(SUPERUSER, example("setup-extension"))
-    assert shop.psql(SUPERUSER, "SELECT has_database_privilege('public', 'shop', 'CONNECT')") == "t"
-    steps = example("setup-database") + example("setup-extension")
-    said = shop.shell(SUPERUSER, steps.replace("shop", "blog"))
-    assert "WARNING:  services of other databases can read the responses in: shop\n" in said
 
 
 def test_set_up_refuses_a_schema_that_the_owner_has_made(shop: Shop) -> None:
@@ -225,14 +209,7 @@ def test_guide_works_from_installation_to_removal(shop: Shop, service: Service, 
     assert shop.psql("shop_app", "SELECT idempotency.idempotency_setting('key_format')") == "uuid"
     assert_that_each_role_can_work(shop, service)
 
-    shop.psql(owner, example("packages-reset-setting"))
-    assert shop.psql("shop_app", "SELECT idempotency.idempotency_setting('key_format')") == "uuidv7"
-    if shop.schema == "idempotency":
-        shop.psql(owner, example("packages-drop-schema"))
-    else:
-        for _ in range(3):
-            shop.shell(owner, example("production-down"))
-        shop.psql(owner, example("production-drop-settings"))
+    shop.shell(SUPERUSER, example("production-remove"))
     left = """
         SELECT tablename FROM pg_tables WHERE schemaname IN ('public', 'idempotency')
         UNION ALL SELECT proname FROM pg_proc WHERE proname ~ 'idempotency'"""
@@ -264,19 +241,14 @@ def test_forced_row_level_security_needs_a_backup_role(
     assert service.order(shop) == "replay"
 
 
-def test_partitions_need_a_backup_role(shop: Shop, service: Service) -> None:
+def test_owner_can_dump_partitions(shop: Shop, service: Service) -> None:
     set_up(shop, "extension")
     assert service.order(shop) == "201"
     shop.shell(SUPERUSER, example("partition-the-keys"))
-    assert "permission denied" in shop.shell(SUPERUSER, example("production-dump"), status=1)
-    dump_with_backup_role(shop)
+    shop.psql("shop_cleaner", example("packages-cleanup"))
+    shop.shell(SUPERUSER, example("production-dump"))
     restore(shop)
     assert service.order(shop) == "replay"
-
-
-def test_pg_cron_is_not_preloaded_if_its_package_fails(shop: Shop) -> None:
-    terminal = 'set +e; sudo() { echo "sudo $1"; [ "$1" != apt-get ]; }\n'
-    assert shop.shell(SUPERUSER, terminal + example("setup-cron-load"), 1) == "sudo apt-get\n"
 
 
 # Hardened databases.
@@ -297,11 +269,12 @@ def test_installing_again_gives_each_role_what_it_had_and_no_more(shop: Shop, wa
         owner,
         "CREATE FUNCTION idempotency.idempotency_of_the_application() RETURNS integer RETURN 1",
     )
-    roles = "PUBLIC, idempotency_app, idempotency_worker"
+    roles = "PUBLIC, shop_app, shop_cleaner"
     shop.psql(owner, f"REVOKE ALL ON ALL ROUTINES IN SCHEMA idempotency FROM {roles}")
     shop.psql(owner, HARDEN)
     of_support = routines_of(shop, "support")
     shop.shell(owner, example("cpp-check"))
+    shop.psql(owner, example("access") + example("setup-cron-owner"))
     assert [routines_of(shop, role) for role in ("shop_app", "shop_cleaner")] == before
     assert routines_of(shop, "support") == of_support
 

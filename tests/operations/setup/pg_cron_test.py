@@ -15,10 +15,13 @@ import pytest
 from harness import Wait
 from manual import example
 from setup_command import (
+    AS_OWNER,
     HEALTHY,
     SETUP,
     admin,
+    configure,
     dump_with_backup_role,
+    load_pg_cron,
     on_server,
     password_file,
     request,
@@ -26,12 +29,14 @@ from setup_command import (
     save_password_on_server,
     schedules,
     set_up_by_hand,
+    set_up_sql_only_by_hand,
 )
-from stock_server import SUPERUSER, Shop, stock_server
+from stock_server import ROOT, SUPERUSER, Shop, stock_server
 
 Scenario = Callable[[Shop], None]
 SCENARIOS: list[Scenario] = []
 DOCTOR = example("production-doctor")
+WORKERS = "cron.use_background_workers on"
 
 
 def scenario(function: Scenario) -> Scenario:
@@ -63,8 +68,8 @@ def wait_for(shop: Shop, query: str, expected: str) -> None:
 
 @scenario
 def first_run_deletes_keys_and_keeps_the_password_secret(shop: Shop) -> None:
-    shop.shell(SUPERUSER, "sudo pg_conftool set log_statement all")
-    shop.shell(SUPERUSER, example("setup-cron-load") + f"{SETUP} --no-job")
+    load_pg_cron(shop, "log_statement all")
+    shop.shell(SUPERUSER, f"{SETUP} --no-job")
     add_keys(shop)
     said = shop.shell(SUPERUSER, example("setup-command"))
     assert HEALTHY in said and "BYPASSRLS" in said
@@ -79,7 +84,7 @@ def first_run_deletes_keys_and_keeps_the_password_secret(shop: Shop) -> None:
 @scenario
 def job_that_cannot_log_in_fails_the_command_despite_earlier_runs(shop: Shop) -> None:
     on_server(shop, "sed -i '1i host all shop_cleaner all reject' data/pg_hba.conf")
-    shop.shell(SUPERUSER, example("setup-cron-load"))
+    load_pg_cron(shop)
     set_up_by_hand(shop)
     admin(shop, "INSERT INTO cron.job_run_details (jobid, status) VALUES (1, 'succeeded')")
     before = (schedules(shop), password_file(shop).read_text())
@@ -91,10 +96,8 @@ def job_that_cannot_log_in_fails_the_command_despite_earlier_runs(shop: Shop) ->
 
 @scenario
 def owner_on_a_managed_server_schedules_its_own_job(shop: Shop) -> None:
-    shop.shell(SUPERUSER, "sudo pg_conftool set cron.use_background_workers on")
-    shop.shell(SUPERUSER, example("setup-cron-load"))
+    load_pg_cron(shop, WORKERS)
     admin(shop, "CREATE EXTENSION pg_cron")
-    shop.create_roles()
     command = example("setup-command-sql-only")
     assert "you may not schedule jobs" in shop.shell("shop_owner", command, status=3)
     add_keys(shop)
@@ -107,9 +110,8 @@ def owner_on_a_managed_server_schedules_its_own_job(shop: Shop) -> None:
 
 @scenario
 def job_in_the_database_of_the_application_runs_and_needs_a_backup_role(shop: Shop) -> None:
-    shop.shell(SUPERUSER, "sudo pg_conftool set cron.database_name shop")
-    shop.shell(SUPERUSER, "sudo pg_conftool set cron.use_background_workers on")
-    shop.shell(SUPERUSER, example("setup-cron-load") + example("setup-extension"))
+    load_pg_cron(shop, WORKERS, "cron.database_name shop")
+    shop.shell(SUPERUSER, example("setup-extension"))
     shop.create_operators()
     add_keys(shop)
     shop.psql(SUPERUSER, "CREATE EXTENSION pg_cron; " + example("cron-grant"))
@@ -121,31 +123,59 @@ def job_in_the_database_of_the_application_runs_and_needs_a_backup_role(shop: Sh
     assert shop.shell(SUPERUSER, DOCTOR).startswith("ok:")
 
     assert "cron" in shop.shell(SUPERUSER, example("production-dump"), status=1)
+    configure,
     dump_with_backup_role(shop)
     restore(shop)
     assert_that_only_expired_keys_are_gone(shop)
     assert shop.psql("shop_cleaner", "SELECT jobname FROM cron.job") == "idempotency_cleanup"
-    shop.psql(SUPERUSER, example("packages-unschedule"))
-    assert "not scheduled" in shop.shell(SUPERUSER, DOCTOR, status=1)
+    assert "dropped the role shop_cleaner" in shop.shell(SUPERUSER, example("production-remove"))
+    assert shop.psql(SUPERUSER, "TABLE cron.job") == ""
 
 
 @scenario
-def other_job_and_other_libraries_survive_the_set_up_and_the_removal(shop: Shop) -> None:
-    libraries = "$libdir/auto_explain, pg_stat_statements"
-    shop.shell(SUPERUSER, f"sudo pg_conftool set shared_preload_libraries '{libraries}'")
-    shop.shell(SUPERUSER, "sudo service postgresql restart\n" + example("setup-cron-load"))
-    assert shop.psql(SUPERUSER, "SHOW shared_preload_libraries") == f"{libraries},pg_cron"
+def job_without_a_history_on_the_socket_is_proved_by_its_key(shop: Shop) -> None:
+    load_pg_cron(shop, "cron.log_run off", f"cron.host {shop.server.folder}")
+    said = shop.shell(SUPERUSER, SETUP)
+    assert HEALTHY in said and "now connects to localhost" in said
+    assert shop.psql(SUPERUSER, "TABLE idempotency.principals") == ""
+
+
+@scenario
+def owner_needs_neither_schedule_in_database_nor_a_history_nor_a_key(shop: Shop) -> None:
+    """The application's table of principals is empty, so there can be no test key."""
+    load_pg_cron(shop, WORKERS, "cron.database_name shop", "cron.log_run off")
+    shop.psql(SUPERUSER, "CREATE EXTENSION pg_cron; GRANT USAGE ON SCHEMA cron TO shop_owner")
+    shop.psql("shop_owner", "CREATE TABLE principals (id uuid PRIMARY KEY)")
+    assert "the job has succeeded" in shop.shell(SUPERUSER, f"{AS_OWNER} --schema public")
+    job = shop.psql("shop_owner", "SELECT schedule, command FROM cron.job")
+    assert job == "*/5 * * * *|CALL public.idempotency_cleanup(NULL::integer)"
+
+
+@scenario
+def init_script_of_the_image_needs_neither_tcp_nor_a_password(shop: Shop) -> None:
+    dockerfile = (ROOT / "Dockerfile").read_text().replace("\\\n", "")
+    assert re.findall(r"(?m)^FROM \S+(.*)", dockerfile) == [" AS production"]
+    assert "initdb.d" not in dockerfile  # a restore has to find an empty database
+    [settings] = re.findall(r"(?m)^RUN (.*)>>\S+/postgresql.conf.sample$", dockerfile)
+    on_server(shop, f"{settings} >>data/postgresql.conf")
+    configure(shop, "listen_addresses ''")
+    script = "POSTGRES_DB=shop POSTGRES_USER=postgres; sudo -u postgres " + example(
+        "container-init"
+    )
+    assert HEALTHY in shop.shell(SUPERUSER, script)
+    assert not password_file(shop).exists()
+
+
+@scenario
+def other_job_survives_the_set_up_and_the_removal(shop: Shop) -> None:
+    load_pg_cron(shop)
     save_password_on_server(shop, "shop_owner")
-    shop.create_roles()
-    shop.shell(SUPERUSER, example("setup-sql-only") + example("setup-cron"))
+    set_up_sql_only_by_hand(shop)
     other_job = """SELECT cron.schedule_in_database('other', '* * * * *',
         'BEGIN; INSERT INTO orders DEFAULT VALUES; COMMIT', 'shop', 'shop_owner')"""
     admin(shop, other_job)
 
-    admin(shop, example("packages-unschedule"))
-    shop.psql("shop_owner", example("packages-drop-schema"))
-    shop.psql(SUPERUSER, example("production-drop-owned"))
-    shop.psql(SUPERUSER, "DROP ROLE shop_cleaner")
+    assert "dropped the role shop_cleaner" in shop.shell(SUPERUSER, example("production-remove"))
     shop.shell(SUPERUSER, "sudo service postgresql restart")
     shop.psql("shop_owner", "TRUNCATE orders")
     wait_for(shop, "SELECT count(*) > 0 FROM orders", "t")

@@ -23,7 +23,7 @@ for database in postgres app apart managed; do
     SELECT '00000000-0000-7000-8000-000000000001', gen_random_uuid(), 'orders.create', sha256('x'), now() + n * interval '1 hour'
     FROM generate_series(-10, 10) AS n WHERE n <> 0"
 done
-sql postgres 'CREATE ROLE worker LOGIN IN ROLE idempotency_worker'
+sql postgres 'CREATE ROLE workers' 'CREATE ROLE worker LOGIN IN ROLE workers' "SELECT idempotency_grant('workers', 'worker')" >/dev/null
 
 # pg_cron is loaded, and lives in the database postgres.
 test_that it_is_an_undefined_object refuses 'ERROR:  42704' postgres 'SELECT idempotency_schedule_cleanup()'
@@ -44,16 +44,19 @@ schedules_as_hinted() { # ROLE DATABASE SCHEMA
     sed -n 's/.*The schedule is \(.*\) and the command is \(.*\)[.]$/\1 \2/p') || true
   sql postgres "SELECT cron.schedule_in_database('$2', $job, '$2', '$1')" && job_cleans_up "$@"
 }
-sql postgres 'CREATE ROLE cleaner LOGIN IN ROLE idempotency_worker'
+sql postgres 'CREATE ROLE cleaner LOGIN'
+for database in app apart; do
+  sql "$database" 'SET search_path = public, idempotency' "SELECT idempotency_grant('cleaner', 'worker')" >/dev/null
+done
 test_that the_hint_works_for_another_database schedules_as_hinted cleaner app public
 test_that the_hint_works_for_a_schema schedules_as_hinted cleaner apart idempotency
 test_that the_hint_of_the_portable_functions_works schedules_as_hinted shop managed idempotency
 
 test_that without_usage_on_schema_cron_the_hint_is_the_grant refuses 'grant it USAGE on that schema' "$worker" 'SELECT idempotency_schedule_cleanup()'
 test_that it_is_a_missing_privilege refuses 'ERROR:  42501' "$worker" 'SELECT idempotency_schedule_cleanup()'
-sql postgres 'GRANT USAGE ON SCHEMA cron TO idempotency_worker'
-test_that a_role_that_cannot_log_in_is_refused refuses 'ERROR:  55000: role "idempotency_worker" cannot log in' postgres \
-  'SET ROLE idempotency_worker; SELECT idempotency_schedule_cleanup()'
+sql postgres 'GRANT USAGE ON SCHEMA cron TO workers'
+test_that a_role_that_cannot_log_in_is_refused refuses 'ERROR:  55000: role "workers" cannot log in' postgres \
+  'SET ROLE workers; SELECT idempotency_schedule_cleanup()'
 
 schedule_is() { # INTERVAL SCHEDULE
   is "$2" "$worker" "DO \$\$ BEGIN SET LOCAL idempotency.cleanup_interval = '$1'; PERFORM idempotency_schedule_cleanup(); END \$\$" \

@@ -9,6 +9,7 @@ from stock_server import SUPERUSER, Shop
 
 SETUP = "sudo -u postgres pg_idempotency setup shop --service shop_app"
 AS_OWNER = "pg_idempotency setup 'host=localhost dbname=shop user=shop_owner' --service shop_app"
+REMOVE = "sudo -u postgres pg_idempotency remove shop"
 HEALTHY = "the job has succeeded\ndoctor: ok: 0 critical, 0 warning, 0 unknown"
 
 
@@ -30,8 +31,23 @@ def application(shop: Shop, name: str) -> None:
     shop.shell(SUPERUSER, f"createdb --owner {name}_owner {name}")
 
 
+def configure(shop: Shop, *settings: str) -> None:
+    """Restarts the server with settings such as "cron.log_run off"."""
+    commands = [f"sudo pg_conftool set {setting}" for setting in settings]
+    shop.shell(SUPERUSER, "\n".join([*commands, "sudo service postgresql restart"]))
+
+
+def load_pg_cron(shop: Shop, *settings: str) -> None:
+    configure(shop, "shared_preload_libraries pg_cron", *settings)
+
+
 def set_up_by_hand(shop: Shop) -> None:
     shop.shell(SUPERUSER, example("setup-extension") + example("setup-cron"))
+
+
+def set_up_sql_only_by_hand(shop: Shop) -> None:
+    shop.shell(SUPERUSER, example("setup-sql-only") + example("setup-cron"))
+    shop.psql("shop_owner", example("setup-cron-owner"))
 
 
 def dump_with_backup_role(shop: Shop) -> None:
