@@ -1,8 +1,7 @@
 // The reports idempotency_lookup, idempotency_open_cases and idempotency_stored_secrets. Their callers need no
 // privilege on idempotency_keys, because each report switches to the table's owner. It then calls an SQL function that
 // the SQL-only installation uses too. SECURITY DEFINER would be unsafe: it would run as a superuser, and even a read of
-// the table can run code that the table's owner has written. idempotency_run_as_owner lends the same switch to an
-// update.
+// the table can run code that the table's owner has written. An update makes the same switch.
 #include <array>
 #include <optional>
 #include <string>
