@@ -17,7 +17,7 @@ NOTE_CALLERS = """
     CREATE TABLE callers (name text);
     CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN INSERT INTO public.callers VALUES (CURRENT_USER); RETURN NULL; END';
-    CREATE TRIGGER note AFTER INSERT OR DELETE ON idempotency_settings EXECUTE FUNCTION note()"""
+    CREATE TRIGGER note AFTER INSERT ON idempotency_settings EXECUTE FUNCTION note()"""
 
 
 @pytest.fixture(scope="module")
