@@ -69,6 +69,8 @@ MANY_LOGINS = """CREATE ROLE staff; CREATE ROLE tenants;
 RESTORE = typed("production-dump") + "$ dropdb shop\n" + typed("production-restore")
 NO_ACL = RESTORE.replace("pg_restore", "pg_restore --no-acl")
 NO_OWNER = RESTORE.replace("pg_restore", "pg_restore --no-owner")
+NO_OWNER += "ALTER DATABASE shop OWNER TO shop_owner; ALTER TABLE orders OWNER TO shop_owner"
+# A new table or function has no grants, and only the operator knows who needs them.
 GRANTS = f"{example('access')} {example('setup-cron-owner')}"
 OLD_EXTENSION = """DROP EXTENSION pg_idempotency;
     CREATE EXTENSION pg_idempotency SCHEMA idempotency;
@@ -105,10 +107,14 @@ EMPTY_PARTITIONS = rf"""{typed("partition-the-keys")} DROP TABLE {KEYS}_first;
     FROM generate_series(11, 22) AS n \gexec"""
 
 OF_THE_DOCTOR = {
-    "empty": Fault("critical .*not installed", EMPTY, lost="replay monitor"),
-    "no-extension": Fault("not installed", "DROP EXTENSION pg_idempotency", lost="monitor"),
+    "empty": Fault("critical .*not installed", EMPTY, lost="replay monitor", decision=GRANTS),
+    "no-extension": Fault(
+        "not installed", "DROP EXTENSION pg_idempotency", lost="monitor", decision=GRANTS
+    ),
     "old": Fault("warning .*is 1.0", "DROP FUNCTION idempotency.idempotency_version", SQL_ONLY),
-    "no-table": Fault("critical .*is missing", f"DROP TABLE {KEYS}", lost="replay"),
+    "no-table": Fault(
+        "critical .*is missing", f"DROP TABLE {KEYS}", lost="replay", decision=GRANTS
+    ),
     "damaged-table": Fault(
         "unlogged & critical .*type integer & critical .*no default instead & critical .*'x'"
         " & warning .*may be NULL & critical .*needs NULL & resource_id is missing & you added"
@@ -127,7 +133,7 @@ OF_THE_DOCTOR = {
     "no-acl": Fault(
         "critical .*no grants at all", NO_ACL, BOTH, "monitor pg_monitor", decision=GRANTS
     ),
-    "superuser-dumps": Fault(NOTHING, f"REVOKE ALL ON {KEYS} FROM pg_database_owner"),
+    "superuser-dumps": Fault(NOTHING, f"REVOKE ALL ON {KEYS} FROM pg_database_owner", lost="dump"),
     "many-logins": Fault(NOTHING, MANY_LOGINS),
     "no-policy": Fault("critical .*no policy", f"{ALTER} ENABLE ROW LEVEL SECURITY", lost="dump"),
     "forced": Fault(
@@ -140,7 +146,7 @@ OF_THE_DOCTOR = {
     "keys": Fault("critical .*keep up & warning .*hold a secret", OLD_KEY_AND_SECRET, BOTH),
     "partitions": Fault("no partition covers & could not drop: 12", EMPTY_PARTITIONS, lost="dump"),
     "rights": Fault(
-        "may not use & GRANT pg_monitor & pg_ls_dir & only its own jobs & hides rows",
+        "may not use & pg_ls_dir & only its own jobs & hides rows",
         f"""{POLICIES} REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC, support""",
         lost="dump",
         examiner="support",
@@ -191,7 +197,11 @@ OF_THE_DOCTOR = {
 
 OF_HINTS = {
     "install-hint": Fault(
-        "is missing", f"DROP TABLE {KEYS}", lost="replay", said_by=as_role("shop_app", REPLAY)
+        "is missing",
+        f"DROP TABLE {KEYS}",
+        lost="replay",
+        said_by=as_role("shop_app", REPLAY),
+        decision=GRANTS,
     ),
     "migrate-hint": Fault(
         "is missing",
@@ -201,6 +211,7 @@ OF_HINTS = {
         said_by=as_role("shop_owner", "SELECT idempotency.idempotency_install()"),
         hint="Run (migrations/migrate up)",
         typed_as="$ {} " + OWNER,
+        decision=GRANTS,
     ),
     "portable-hint": Fault(
         "permission denied",
@@ -209,9 +220,14 @@ OF_HINTS = {
         said_by=f"migrations/migrate up {OWNER} --schema idempotency",
         hint="run: (migrate portable) CONNINFO(.*)",
         typed_as="$ migrations/{} " + OWNER + "{}",
+        decision=GRANTS,
     ),
     "update-hint": Fault(
-        "has version 1.9", OLD_EXTENSION, lost="monitor", said_by=f"migrations/migrate up {OWNER}"
+        "has version 1.9",
+        OLD_EXTENSION,
+        lost="monitor",
+        said_by=f"migrations/migrate up {OWNER}",
+        decision=GRANTS,
     ),
     "forced-hint": Fault(
         "POLICY expired_keys & POLICY reports",
@@ -249,6 +265,7 @@ OF_LIBRARIES = {
         said_by=f"cat '{ROOT}/client/src/program_error.hpp'",
         hint='"(migrations/migrate [a-z]+) DATABASE(.*?)"',
         typed_as="$ {} dbname=shop {}",
+        decision=GRANTS,
     ),
     "go-install": Fault(
         "To install",
@@ -257,6 +274,7 @@ OF_LIBRARIES = {
         said_by=f"cat '{ROOT}/client/go/store.go'",
         hint='"(migrations/migrate [a-z]+) DATABASE(.*?)"',
         typed_as="$ {} " + OWNER + "{}",
+        decision=GRANTS,
     ),
     "package-install": Fault(  # the installers of Node, Python and Rails send the same SQL
         "pg_idempotency Begin",
@@ -266,6 +284,7 @@ OF_LIBRARIES = {
         """print(script("idempotency"))' >install.sql; grep Begin install.sql; ls install.sql""",
         hint="(install.sql)",
         typed_as="$ psql -1 -v ON_ERROR_STOP=1 -f {} " + OWNER,
+        decision=GRANTS,
     ),
     "no-access": Fault(
         "may not use pg_idempotency",

@@ -178,6 +178,12 @@ def test_idempotency_owner_loses_members_and_rights(statement: str, fact: str) -
     follow_critical(fact)
 
 
+def test_owner_gets_the_schema_back() -> None:
+    install("up", schema="ours")
+    psql("REVOKE USAGE ON SCHEMA ours FROM PUBLIC, idempotency_owner")
+    follow_critical("may not use the schema ours")
+
+
 def test_code_that_is_attached_to_our_table_does_not_run_as_a_superuser() -> None:
     install("up")
     psql(

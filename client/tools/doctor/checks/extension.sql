@@ -22,5 +22,6 @@ SELECT 'critical', 'pg_idempotency is not installed in this database', concat_ws
       FROM kept),
     -- the keys can reference it only from that schema
     CASE WHEN to_regclass('public.principals') IS NOT NULL THEN {migrate_up}
-      ELSE {migrate_up} || ' --schema idempotency' END))
+      ELSE {migrate_up} || ' --schema idempotency' END),
+  '-- Then give your service and your job access: see docs/operating.md#access.')
 WHERE NOT EXISTS (SELECT FROM installed)

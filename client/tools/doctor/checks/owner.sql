@@ -87,6 +87,13 @@ SELECT 'critical',
 FROM excess
 HAVING count(*) > 0
 UNION ALL
+SELECT 'critical',
+  format('%s owns our tables, but may not use the schema %I, so the cleanup fails',
+    relowner::regrole, nspname),
+  format('GRANT USAGE ON SCHEMA %I TO %s;', nspname, relowner::regrole)
+FROM installed AS n, key_table
+WHERE NOT has_schema_privilege(relowner, n.oid, 'USAGE')
+UNION ALL
 SELECT 'warning',
   format('%s may create triggers on %s, and so get its own code run as %s', name,
     string_agg(label, ', ' ORDER BY label), owner),

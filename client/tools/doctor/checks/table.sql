@@ -70,6 +70,7 @@ SELECT 'critical',
       ELSE 'the table %I.idempotency_keys is missing' END,
     n.nspname),
   CASE WHEN NOT is_taken THEN {migrate_up}
+      || E'\n-- Then give your service and your job access again: see docs/operating.md#access.'
     ELSE '-- If the table belongs to your application, remove our functions, '
       'and install in a new schema: see docs/setup.md#install.' END
 FROM installed AS n,
