@@ -282,6 +282,4 @@ def test_installing_again_gives_each_role_what_it_had_and_no_more(shop: Shop, wa
 def test_service_that_installs_at_its_start_survives_a_revoked_function(shop: Shop) -> None:
     set_up(shop, "extension")
     shop.psql(SUPERUSER, "REVOKE ALL ON FUNCTION idempotency.idempotency_erase FROM PUBLIC")
-    assert "WARNING:  you may not grant" in shop.psql(
-        "shop_app", "SELECT idempotency.idempotency_install()"
-    )
+    assert shop.psql("shop_app", "SELECT idempotency.idempotency_install()") == ""
