@@ -14,7 +14,8 @@ namespace {
 /// have committed already.
 template <typename Tell>
 void tell(Observer* observer, Tell what) noexcept {
-    // NOLINTNEXTLINE(cppcoreguidelines-owning-memory): never destroyed, since requests can run during exit()
+    // Never destroyed, since requests can run during exit().
+    // NOLINTNEXTLINE(cppcoreguidelines-owning-memory, bugprone-unhandled-exception-at-new)
     static Observer& standard_error = *new Observer();
     try {
         what(observer != nullptr ? *observer : standard_error);

@@ -12,8 +12,10 @@ BEGIN
   -- A handler may switch to any role, which then calls idempotency_mark. But USAGE on a schema that
   -- we share would also open the functions of the application.
   IF home::text <> 'public'
-    AND has_schema_privilege(home, 'USAGE WITH GRANT OPTION')
-    AND (SELECT nspacl IS NULL FROM pg_namespace WHERE oid = home)
+    AND (
+      SELECT pg_get_userbyid(nspowner) = CURRENT_USER AND nspacl IS NULL
+      FROM pg_namespace
+      WHERE oid = home)
     AND NOT EXISTS (
       SELECT FROM (
         SELECT proname FROM pg_proc WHERE pronamespace = home

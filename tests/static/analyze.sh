@@ -29,11 +29,15 @@ printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d 
 
 # Left to taste: a loop may be clearer than an algorithm, and a local variable may be called like a function.
 # A parameter of a statement is made from a value without a word, that is what it is for.
-# The readers of settings share one type. In two files cppcheck misses the use of a member, such as in a catch clause.
+# The readers of settings share one type. In three files cppcheck misses the use of a member, such as in a catch clause.
 # The constructor of Service is released with its parameter by value.
+# cppcheck also overlooks what a destructor frees, that a static variable keeps its first value, and what httplib changes.
 findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
-  --suppress=unusedStructMember:{extension/settings.cpp,extension/keys/started_keys.cpp} --suppress=passedByValue:client/src/service.cpp \
+  --suppress=unusedStructMember:{extension/settings.cpp,extension/keys/started_keys.cpp,client/src/libpq/rows.cpp} --suppress=passedByValue:client/src/service.cpp \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
-  -DPG_VERSION_NUM=180000 -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -I"$build/doctor" -Iextension -Isql -iclient/examples/orders client extension 2>&1)
+  --suppress=unreadVariable:client/src/libpq/per_process.hpp --suppress=knownConditionTrueFalse:extension/pg/local_settings.hpp \
+  --suppress=variableScope:client/src/service.cpp --suppress=constParameter:client/include/idempotency/adapters/detail/httplib/routes.hpp \
+  -DPQXX_VERSION_MAJOR=7 -DPQXX_VERSION_MINOR=0 '-DCppAsString2(x)=#x' \
+  -DPG_VERSION_NUM=180000 -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -I"$build/doctor" -Iextension -Isql -iclient/examples client extension 2>&1)
 test_nothing cppcheck "$findings"

@@ -4,6 +4,7 @@
 #   release.sh versions                         prints the number of each release
 #   release.sh unpack VERSION FOLDER [PATH...]  writes the files of a release into FOLDER
 #   release.sh portable VERSION                 prints a psql script with its SQL-only installation
+#   release.sh extension VERSION                prints one with its tables and its extension, which needs offer
 #   release.sh offer CLUSTER                    lets that server of cluster.sh create each version of the extension
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
@@ -40,6 +41,16 @@ portable() { # VERSION
   esac
 }
 
+extension() { # VERSION
+  local commit migration
+  commit=$(commit_of "$1")
+  for migration in 00001_principals 00002_idempotency_keys 00003_functions; do
+    git -C "$root" show "$commit:migrations/$migration.sql" |
+      sed "/+goose Down/,\$d; s/^CREATE EXTENSION .*/CREATE EXTENSION pg_idempotency VERSION '$1';/"
+  done
+  [ "$1" = 1.0 ] || echo 'SELECT idempotency_install();'
+}
+
 # 1.11 has the scripts of all versions up to itself. They stay on a user's server too, because
 # make install removes nothing.
 offer() { # CLUSTER
@@ -51,6 +62,6 @@ case ${1:-}:$# in
   versions:1) cut -d ' ' -f 1 "$releases" ;;
   unpack:[12]) usage ;;
   unpack:*) unpack "${@:2}" ;;
-  portable:2 | offer:2) "$1" "$2" ;;
+  portable:2 | extension:2 | offer:2) "$1" "$2" ;;
   *) usage ;;
 esac

@@ -25,10 +25,7 @@ format_of() { # VERSION
 
 # The extension needs a server on which `release.sh offer` has run.
 install_release() { # DATABASE VERSION extension|portable
-  case $3 in
-    extension) sed -s "/+goose Down/,\$d; s/^CREATE EXTENSION .*/CREATE EXTENSION pg_idempotency VERSION '$2';/" migrations/0000[123]_*.sql ;;
-    portable) $release portable "$2" ;;
-  esac | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1" >/dev/null
+  $release "$3" "$2" | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$1" >/dev/null
 }
 migrate_up() { # DATABASE
   migrations/migrate up "dbname=$1" && is "$version" "$1" 'SELECT idempotency_version()' && [ "$(migrations/migrate up "dbname=$1")" = 'nothing to do' ]
