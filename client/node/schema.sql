@@ -207,32 +207,239 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_tables(regnamespace) IS
 'Internal: creates the tables that are missing.';
--- Creates the table of settings.
+-- Creates the table idempotency_settings. A copy or a dump of a database has its tables, but not
+-- the values of ALTER DATABASE. The constraint made_by_pg_idempotency shows that the table is ours.
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_database_settings()
+RETURNS TABLE (name text, value text)
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT pair[1], pair[2]
+  FROM pg_db_role_setting
+  JOIN pg_database AS d ON d.oid = setdatabase
+  CROSS JOIN unnest(setconfig) AS item
+  CROSS JOIN regexp_match(item, '^idempotency[.]([^=]+)=(.*)$') AS pair
+  WHERE datname = current_database() AND setrole = 0 AND pair IS NOT NULL
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_database_settings() IS
+'Internal: the settings that ALTER DATABASE has stored, without their prefix.';
+
+-- The SQL-only installation of version 1 made its table without the constraint, and left it behind
+-- when the extension took over. We read the rows only once the catalogs show that the table has
+-- nothing that could run code of its owner.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_is_leftover(settings regclass)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  names constant text[] := '{bookkeeping_tables, cleanup_batch_size, cleanup_interval, error_url,
+    idle_timeout, jsonb_limit, key_format, key_ttl, refuse_late_retries, response_limit,
+    reuse_status, takeover_after, unknown_outcome_ttl, wait_timeout}';
+  has_only_our_names boolean;
+BEGIN
+  IF (SELECT relkind <> 'r' FROM pg_class WHERE oid = settings) THEN
+    RETURN false;
+  END IF;
+  EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', settings);
+  IF (
+      SELECT relhastriggers OR relhassubclass OR relrowsecurity OR relchecks > 0
+      FROM pg_class
+      WHERE oid = settings)
+    OR EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = settings)
+    OR ARRAY(SELECT indisprimary FROM pg_index WHERE indrelid = settings) <> '{true}'
+    OR '{name text, value text}' <> ARRAY(
+      SELECT attname || ' ' || atttypid::regtype
+      FROM pg_attribute
+      WHERE attrelid = settings AND attnum > 0
+      ORDER BY attnum)
+  THEN
+    RETURN false;
+  END IF;
+  EXECUTE format('SELECT NOT EXISTS (SELECT FROM ONLY %s WHERE name <> ALL ($1))', settings)
+  INTO has_only_our_names
+  USING names;
+  RETURN has_only_our_names;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_is_leftover(regclass) IS
+'Internal: whether a table is the table of settings of an earlier SQL-only installation.';
+
+-- When this function first makes the table ours, it sets idempotency_install.is_first for the rest
+-- of the transaction. That is how idempotency_install_cases knows an update from version 1.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_settings(home regnamespace)
 RETURNS SETOF text
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  name text := home || '.idempotency_settings';
+  -- The SQL-only installation reads the table as the caller. With the extension, this grant keeps
+  -- the new table from breaking somebody's pg_dump.
+  let_all_read text := format('GRANT SELECT ON %s TO PUBLIC', name);
+  settings regclass := to_regclass(name);
+  owner regrole := (SELECT relowner FROM pg_class WHERE oid = settings);
+  keys_owner regrole := (
+    SELECT relowner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'));
+  has_extension boolean := EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency');
+  installed text := current_setting('idempotency_migrate.installed', true);
+  is_leftover boolean;
 BEGIN
+  IF EXISTS (
+    SELECT FROM pg_constraint WHERE conrelid = settings AND conname = 'made_by_pg_idempotency')
+  THEN
+    -- extension/settings.cpp ignores the table of any other owner.
+    IF has_extension AND (owner = to_regrole('idempotency_owner')
+      OR pg_has_role(owner, 'pg_database_owner', 'MEMBER')
+      OR pg_has_role(owner, keys_owner, 'MEMBER')) IS NOT TRUE
+    THEN
+      RAISE duplicate_table USING
+        MESSAGE = format('%s is not a table of pg_idempotency', name),
+        DETAIL = format('It belongs to %s, who owns neither the keys nor the database.', owner),
+        HINT = format('If you trust that role, run: ALTER TABLE %s OWNER TO %s; '
+          'Otherwise, drop the table.', name, keys_owner);
+    ELSIF (SELECT relacl IS NULL AND pg_has_role(owner, 'USAGE') FROM pg_class WHERE oid = settings)
+    THEN
+      EXECUTE let_all_read; -- a restore has left out the privileges
+    END IF;
+    RETURN;
+  END IF;
+
+  IF settings IS NOT NULL AND installed IS DISTINCT FROM 'portable' THEN
+    EXECUTE format('SELECT %s.idempotency_install_is_leftover($1)', home)
+    INTO is_leftover
+    USING settings;
+    IF NOT is_leftover THEN
+      RAISE duplicate_table USING
+        MESSAGE = format('%s is not a table of pg_idempotency', name),
+        DETAIL = 'We need that name for our settings.',
+        HINT = 'Rename the table, or install in a schema of its own, which you choose with '
+          '--schema.';
+    END IF;
+  END IF;
+
+  -- The rows of an earlier SQL-only installation stay, unless the extension has ignored them since.
+  IF settings IS NOT NULL
+    AND (installed = 'portable' OR NOT has_extension AND installed IS DISTINCT FROM 'extension')
+  THEN
+    EXECUTE format(
+      'ALTER TABLE %s ADD CONSTRAINT made_by_pg_idempotency CHECK (true) NOT VALID', name);
+    EXECUTE let_all_read;
+    SET LOCAL idempotency_install.is_first = on;
+    RETURN;
+  ELSIF settings IS NOT NULL THEN
+    EXECUTE format('DROP TABLE %s', name);
+  END IF;
+
+  -- We fill the table while it is unlogged, so that no publication sends these rows. They would
+  -- stop a subscriber that lacks the table.
+  EXECUTE format('CREATE UNLOGGED TABLE %s (name text PRIMARY KEY, value text NOT NULL, '
+    'CONSTRAINT made_by_pg_idempotency CHECK (true))', name);
+  EXECUTE format(
+    'INSERT INTO %s SELECT * FROM %s.idempotency_install_database_settings()', name, home);
+  EXECUTE format('ALTER TABLE %s SET LOGGED', name);
+  EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home) USING name::regclass;
+  EXECUTE let_all_read;
+  SET LOCAL idempotency_install.is_first = on;
+  RETURN NEXT 'created the table ' || name;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_settings(regnamespace) IS
-'Internal: creates the table of settings if it is missing.';
--- Keeps the open cases of earlier releases.
+'Internal: creates the table of settings if it is missing, with the values of this database.';
+-- Keeps the open cases that version 1 has stored with an expiry. This reads the whole table, so it
+-- happens only in the first update, which sql/install/settings.sql recognizes.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_cases(home regnamespace)
 RETURNS SETOF text
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
 AS $$
+DECLARE
+  keys regclass := home || '.idempotency_keys';
+  owner regrole := (SELECT relowner FROM pg_class WHERE oid = keys);
+  has_extension boolean := EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency');
+  case_ttl text;
+  takeover_after interval;
+  keep_cases text;
+  is_forced boolean;
+  replication_role text := current_setting('session_replication_role');
+  skips_triggers boolean := current_setting('is_superuser')::boolean
+    AND (SELECT rolsuper FROM pg_roles WHERE oid = owner);
+  cases bigint;
 BEGIN
+  IF current_setting('idempotency_install.is_first', true) IS DISTINCT FROM 'on' THEN
+    RETURN;
+  END IF;
+  SET LOCAL idempotency_install.is_first = off;
+  EXECUTE format('SELECT %s.idempotency_setting($1)', home)
+  INTO takeover_after
+  USING 'takeover_after'::text;
+  -- A session of the SQL-only installation may still remember the default of version 1.
+  EXECUTE format(CASE WHEN has_extension
+    THEN 'SELECT %s.idempotency_setting($1)'
+    ELSE 'SELECT lower(btrim(value)) FROM %s.idempotency_settings WHERE name = $1'
+  END, home)
+  INTO case_ttl
+  USING 'unknown_outcome_ttl'::text;
+  IF case_ttl <> 'never' THEN
+    RETURN;
+  END IF;
+
+  -- The condition is that of idempotency_state_of_attempt, in the immutable functions that Citus
+  -- allows in an UPDATE. We must not lock the row of a running attempt, because its request would
+  -- wait for us, while we wait for a lock on the whole table.
+  keep_cases := format($query$
+    UPDATE %s
+    SET expires_at = 'infinity', response_body = response_body - 'case_expires'
+    WHERE expires_at < 'infinity' AND CASE
+      WHEN state <> 'in_progress' OR response_status IS DISTINCT FROM 101 THEN false
+      WHEN response_body ? 'first_status'
+      THEN NOT response_body @? '$.first_status ? (@ < 500 && @ != 408)'
+      ELSE created_at AT TIME ZONE 'UTC' + make_interval(
+        secs => greatest((response_body -> 'takeover_seconds')::integer, %s)) <= %L
+    END$query$, keys, extract(epoch FROM takeover_after), clock_timestamp() AT TIME ZONE 'UTC');
+
+  -- The UPDATE can run triggers and other code, so it runs as the table's owner. If that is still a
+  -- superuser, we skip the triggers, because any role with GRANT ALL could have added one.
+  IF skips_triggers THEN
+    SET LOCAL session_replication_role = replica;
+  END IF;
+  IF has_extension THEN
+    EXECUTE format('SELECT %s.idempotency_run_as_owner($1, $2)', home)
+    INTO cases
+    USING keys, keep_cases;
+  ELSIF pg_has_role(owner, 'USAGE') AND (
+    -- An owner who could replace this very function has nothing to gain.
+    SELECT pg_has_role(owner, proowner, 'MEMBER')
+    FROM pg_proc
+    WHERE oid = to_regprocedure(home || '.idempotency_install_cases(regnamespace)'))
+  THEN
+    is_forced := row_security_active(keys);
+    IF is_forced THEN
+      EXECUTE format('ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', keys);
+    END IF;
+    EXECUTE keep_cases;
+    GET DIAGNOSTICS cases = ROW_COUNT;
+    IF is_forced THEN
+      EXECUTE format('ALTER TABLE %s FORCE ROW LEVEL SECURITY', keys);
+    END IF;
+  END IF;
+  IF skips_triggers THEN
+    PERFORM set_config('session_replication_role', replication_role, true);
+  END IF;
+  IF cases > 0 THEN
+    RETURN NEXT 'open cases that now stay until they are settled: ' || cases;
+  END IF;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_cases(regnamespace) IS
-'Internal: keeps the open cases of earlier releases.';
+'Internal: in the first update from version 1, lets the open cases stay until they are settled.';
 -- Our routines, and who may call them.
 
 -- Every role may call a routine that is not in this list. Most of those run with their caller's
@@ -918,8 +1125,10 @@ BEGIN
   -- A handler may switch to any role, which then calls idempotency_mark. But USAGE on a schema that
   -- we share would also open the functions of the application.
   IF home::text <> 'public'
-    AND has_schema_privilege(home, 'USAGE WITH GRANT OPTION')
-    AND (SELECT nspacl IS NULL FROM pg_namespace WHERE oid = home)
+    AND (
+      SELECT pg_get_userbyid(nspowner) = CURRENT_USER AND nspacl IS NULL
+      FROM pg_namespace
+      WHERE oid = home)
     AND NOT EXISTS (
       SELECT FROM (
         SELECT proname FROM pg_proc WHERE pronamespace = home
@@ -1105,6 +1314,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_install() IS
 -- The start of the SQL-only installation. It creates the tables before the functions, because it
 -- puts a trigger on the table of keys.
 SELECT @extschema@.idempotency_install_tables('@extschema@'::regnamespace);
+SELECT @extschema@.idempotency_install_settings('@extschema@'::regnamespace);
 SET LOCAL client_min_messages = warning; -- only now, so that the notice about pg_dump is shown
 
 DO $$
@@ -1126,16 +1336,12 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_version() RETURNS text LANGUA
 -- migrate reads the version from the name of this constraint. That runs no code, and works after a dump without data or comments.
 CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "2.0" CHECK (true);
 
--- Only a superuser can store settings that PostgreSQL does not know with ALTER DATABASE.
-CREATE TABLE IF NOT EXISTS @extschema@.idempotency_settings (name text PRIMARY KEY, value text NOT NULL);
-GRANT SELECT ON @extschema@.idempotency_settings TO PUBLIC;
-
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
   defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
     "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min",
-    "bookkeeping_tables": "", "unknown_outcome_ttl": "1d"}';
+    "bookkeeping_tables": "", "unknown_outcome_ttl": "never"}';
   value text := nullif(current_setting(setting, true), '');
   -- The session has the library of the extension if the server preloads it, or from before a switch.
   -- That library brings defaults of its own, and refuses the settings of later versions.
@@ -1173,8 +1379,8 @@ BEGIN
         value := CASE WHEN value::boolean THEN 'on' ELSE 'off' END;
         is_valid := true;
       ELSE
-        IF name = 'idle_timeout' AND lower(value) = 'off' THEN
-          RETURN set_config('idempotency_valid.' || name, 'off', false);
+        IF (name, lower(value)) IN (('idle_timeout', 'off'), ('unknown_outcome_ttl', 'never')) THEN
+          RETURN set_config('idempotency_valid.' || name, lower(value), false);
         ELSIF value ~* '^[+]?[0-9.]+(e[-+]?[0-9]+)?$' THEN
           value := value::numeric || CASE name WHEN 'wait_timeout' THEN ' ms' ELSE ' s' END;
         END IF;
@@ -1189,7 +1395,7 @@ BEGIN
       DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
-        WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries' WHEN 'unknown_outcome_ttl' THEN 'a duration of at least one day'
+        WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries' WHEN 'unknown_outcome_ttl' THEN 'never, or a duration of at least one day'
         WHEN 'response_limit' THEN 'a size below 2 GB, such as 64MB' WHEN 'cleanup_interval' THEN 'a duration of at most one day' ELSE 'a duration, such as 36 hours' END),
       HINT = format('Set it to another value where you have set this one, for example: SELECT %s.idempotency_configure(%L, %L);',
         '@extschema@', name, defaults ->> name);
@@ -1328,6 +1534,7 @@ DECLARE
   has_steps boolean;
   status smallint := '0';
   keep_until timestamptz;
+  case_ttl interval;
   takeover_seconds integer;
   times jsonb;
   wait_timeout text;
@@ -1353,6 +1560,20 @@ BEGIN
   LOCK TABLE @extschema@.idempotency_keys IN ROW EXCLUSIVE MODE; -- so that the INSERT waits for keys only
   IF to_regproc('@extschema@.idempotency_check_completed') IS NULL THEN
     RAISE serialization_failure USING MESSAGE = 'the functions of pg_idempotency were replaced at the same moment', HINT = 'Run the transaction again.';
+  ELSIF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
+    -- The IFs are nested, because this query cannot be planned without Citus.
+    IF EXISTS (
+      SELECT FROM pg_catalog.pg_dist_partition
+      WHERE partmethod <> 'n' OR repmodel = 't' OR colocationid <> 0)
+    THEN
+      RAISE object_not_in_prerequisite_state USING
+        MESSAGE = 'the idempotency keys are not distributed',
+        DETAIL = 'Citus could commit a write on a worker without its key, so a retry would write '
+          'again.',
+        HINT = 'Install the files of the extension on every node. Then run as a superuser: '
+          'migrations/migrate extension CONNINFO, and '
+          'migrations/migrate up CONNINFO migrations/citus';
+    END IF;
   END IF;
 
   IF current_setting('lock_timeout') = '0' THEN
@@ -1394,10 +1615,11 @@ BEGIN
   END IF;
   IF attempt IS NOT NULL THEN
     takeover_seconds := @extschema@.idempotency_takeover_seconds();
-    keep_until := greatest(ends_at, called_at + make_interval(secs => takeover_seconds
-      + extract(
-        epoch FROM @extschema@.idempotency_setting('unknown_outcome_ttl'::text)::interval)));
-    times := jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until, 'takeover_seconds', takeover_seconds);
+    case_ttl := nullif(@extschema@.idempotency_setting('unknown_outcome_ttl'::text), 'never');
+    keep_until := greatest(ends_at, called_at + make_interval(
+      secs => takeover_seconds + extract(epoch FROM coalesce(case_ttl, '1 day'))));
+    times := jsonb_strip_nulls(jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until,
+      'takeover_seconds', takeover_seconds, 'case_expires', case_ttl > '0'));
     status := 100;
   END IF;
 
@@ -1502,7 +1724,7 @@ DECLARE
   ignored text;
 BEGIN
   IF claim.outcome = 'started' THEN
-    ignored := @extschema@.idempotency_watch_client();
+    ignored := @extschema@.idempotency_watch_client() || @extschema@.idempotency_limit_idle_time();
   ELSE
     PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
   END IF;
@@ -1664,7 +1886,8 @@ BEGIN
     THEN
       RAISE SQLSTATE 'IK002' USING MESSAGE = 'an idempotency key may still be in progress',
         DETAIL = 'It has no response, and row-level security hides it from the owner of the table, who checks that.',
-        HINT = format('Run: GRANT idempotency_app TO %I;', CURRENT_USER);
+        HINT = format('Let the policy for app.principal apply to %I too, as with: '
+          'ALTER POLICY own_keys ON %s TO PUBLIC;', CURRENT_USER, '@extschema@.idempotency_keys');
     END IF;
     earlier_principal := current_setting('app.principal', true);
     PERFORM set_config('app.principal', NEW.principal_id::text, true);
@@ -1773,7 +1996,7 @@ BEGIN
   THEN
     RAISE WARNING 'row-level security can hide open cases from this role' USING
       DETAIL = 'No policy of idempotency_keys shows it the keys of all principals.',
-      HINT = 'Use a role that is also a member of idempotency_worker.';
+      HINT = 'Use a role with BYPASSRLS, or give this role a policy FOR SELECT USING (true).';
   END IF;
 
   EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
@@ -1817,7 +2040,7 @@ SET jit = off
 AS $$
 BEGIN
   RETURN QUERY EXECUTE format($query$
-    SELECT count(*), $2 - min(created_at), min(expires_at)
+    SELECT count(*), $2 - min(created_at), nullif(min(expires_at), 'infinity')
     FROM (
       SELECT created_at, expires_at, (response_body ->> 'first_status')::integer AS first_status,
         (response_body ->> 'takeover_seconds')::integer * interval '1s' AS takeover_after
@@ -1901,12 +2124,14 @@ BEGIN
     USING home, listed.principal_id, listed.key;
     CONTINUE WHEN held.state IS DISTINCT FROM 'unknown';
     cases := cases + 1;
-    CONTINUE WHEN held.expires_at >= keep_until;
+    -- A case that never expires needs a later keep_until too, for the redirects that lead to it.
+    CONTINUE WHEN keep_until <= coalesce(
+      nullif(held.expires_at, 'infinity'), (held.times ->> 'keep_until')::timestamptz);
     EXECUTE format($query$
       UPDATE %s.idempotency_keys
       SET expires_at = $3, response_body = $4
       WHERE principal_id = $1 AND key = $2$query$, home)
-    USING listed.principal_id, listed.key, keep_until,
+    USING listed.principal_id, listed.key, greatest(held.expires_at, keep_until),
       held.times || jsonb_build_object('keep_until', keep_until);
     EXECUTE format('SELECT %s.idempotency_keep_redirects($1, $2, $3)', home)
     USING to_regclass(home || '.idempotency_keys'), listed.principal_id, listed.key;
@@ -1917,7 +2142,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases(interval) IS
-'Keeps each open case for at least `ttl` from now, and returns their number. Reads the whole '
+'Keeps each open case, and the stored redirects that led to it, for at least `ttl` from now. '
+'Returns the number of cases, which expire only if `unknown_outcome_ttl` is set. Reads the whole '
 'table. Example: SELECT idempotency_prolong_cases(''30 days'');';
 -- Finds a request by its user and key, as given in a support ticket, and says what has become of
 -- it.
@@ -2203,13 +2429,15 @@ BEGIN
   END IF;
 
   -- Of a large table we search the keys that expire last, which are usually the latest. Random
-  -- pages add the routes with a shorter ttl. Both queries below have to see the same pages.
+  -- pages add the routes with a shorter ttl. Both queries below have to see the same pages. Open
+  -- cases would always be the last to expire, and have no response.
   SELECT sum(pg_relation_size(oid)) INTO table_bytes
   FROM pg_class
   WHERE oid = keys OR oid IN (SELECT relid FROM pg_partition_tree(keys));
   IF table_bytes > table_bytes_to_read THEN
     source := format($query$(
-      WITH last AS (SELECT %2$s FROM %1$s ORDER BY expires_at DESC LIMIT $1)
+      WITH last AS (
+        SELECT %2$s FROM %1$s WHERE expires_at < 'infinity' ORDER BY expires_at DESC LIMIT $1)
       TABLE last
       UNION ALL
       SELECT %2$s FROM %1$s TABLESAMPLE SYSTEM (%3$s) REPEATABLE (%4$s)
@@ -2355,7 +2583,7 @@ BEGIN
       RAISE insufficient_privilege USING
         MESSAGE = 'row-level security can hide stored secrets from this role',
         DETAIL = 'No policy of idempotency_keys shows it the keys of all principals.',
-        HINT = 'Use a role that is a member of both idempotency_app and idempotency_worker.';
+        HINT = 'Use a role with BYPASSRLS, or give this role a policy FOR SELECT USING (true).';
     END IF;
   END IF;
 
@@ -3669,6 +3897,27 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_watch_client() IS
 'Internal: has PostgreSQL watch the connection, so a killed application frees its key in a second.';
 
+-- Limits the idle time of this transaction, because a handler can wait for something that waits for
+-- its locks, such as a second connection. PostgreSQL cannot see that deadlock.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_limit_idle_time()
+RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+AS $$
+BEGIN
+  IF current_setting('idle_in_transaction_session_timeout') <> '0' THEN
+    RETURN NULL;
+  ELSIF @extschema@.idempotency_setting_is('idle_timeout', '30min') THEN
+    RETURN set_config('idle_in_transaction_session_timeout', '30min', true);
+  END IF;
+  RETURN set_config('idle_in_transaction_session_timeout', coalesce(ceil(1000 * extract(
+    epoch FROM nullif(@extschema@.idempotency_setting('idle_timeout'::text), 'off')::interval)),
+    0)::text, true);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_limit_idle_time() IS
+'Internal: applies idle_timeout to this transaction, unless the session has a limit of its own.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_as_text(
   response @extschema@.idempotency_http_response,
   OUT status integer, OUT headers json, OUT body text)
@@ -3732,7 +3981,7 @@ BEGIN
   claim := @extschema@.idempotency_claim(
     principal_id, id, label || action, request_sha256, ttl, at, true, id);
   IF claim.outcome = 'started' THEN
-    ignored := @extschema@.idempotency_watch_client();
+    ignored := @extschema@.idempotency_watch_client() || @extschema@.idempotency_limit_idle_time();
     RETURN;
   ELSIF claim.outcome = 'replay'
     AND could_be_step
@@ -4233,7 +4482,6 @@ DECLARE
   over_draft record;
   replaced_draft text;
   claim @extschema@.idempotency_claim_result;
-  idle_timeout text;
   opened text;
   ignored text;
 BEGIN
@@ -4424,16 +4672,8 @@ BEGIN
     ignored := @extschema@.idempotency_mark(principal, key, attempt, true);
   END IF;
 
-  -- Limit the idle time, because a handler can wait for something that waits for its locks, such as
-  -- a second connection. PostgreSQL cannot see that deadlock.
-  IF attempt IS NULL AND current_setting('idle_in_transaction_session_timeout') = '0' THEN
-    idle_timeout := '30min';
-    IF NOT @extschema@.idempotency_setting_is('idle_timeout', '30min') THEN
-      idle_timeout := coalesce(ceil(1000 * extract(
-        epoch FROM nullif(@extschema@.idempotency_setting('idle_timeout'::text), 'off')::interval)),
-        0);
-    END IF;
-    ignored := set_config('idle_in_transaction_session_timeout', idle_timeout, true);
+  IF attempt IS NULL THEN
+    ignored := @extschema@.idempotency_limit_idle_time();
   END IF;
 
   -- xid and created_at tell this claim from every other one.
@@ -4546,21 +4786,7 @@ BEGIN
       DETAIL = format('The function needs a value for the argument "%s".', missing),
       HINT = format('Pass a value, for example by name: %s => ...', missing);
   ELSIF always IS NOT TRUE AND pg_current_xact_id_if_assigned() IS NULL THEN
-    IF to_regclass('pg_catalog.pg_dist_object') IS NULL THEN
-      RETURN false;
-    END IF;
-    -- With Citus, a transaction can have written without getting a transaction id on this node. A
-    -- write on a worker leaves only a lock here, and a function that Citus has delegated to a
-    -- worker leaves nothing.
-    IF NOT EXISTS (
-        SELECT FROM pg_locks
-        JOIN pg_class ON oid = relation
-        WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND relkind IN ('r', 'p'))
-      AND (current_setting('transaction_read_only')::boolean
-        OR NOT EXISTS (SELECT FROM pg_dist_object WHERE distribution_argument_index IS NOT NULL))
-    THEN
-      RETURN false;
-    END IF;
+    RETURN false;
   END IF;
 
   PERFORM FROM pg_class
@@ -4587,9 +4813,16 @@ BEGIN
   -- the handler while the handler waits for us, and PostgreSQL cannot see that deadlock.
   ignored := CASE earlier_timeout WHEN '0' THEN set_config('lock_timeout', '1min', true) END;
 
+  -- A marked key stays until it gets a response or is settled, unless its claim has a limit. A
+  -- write after a response that was no failure makes no open case, so nobody would settle that key.
   UPDATE @extschema@.idempotency_keys AS k
   SET response_status = 101,
-    expires_at = (k.response_body ->> 'keep_until')::timestamptz
+    expires_at = CASE
+      WHEN k.response_body ? 'case_expires'
+        OR k.response_body @? '$.first_status ? (@ < 500 && @ != 408)'
+      THEN (k.response_body ->> 'keep_until')::timestamptz
+      ELSE 'infinity'
+    END
   WHERE k.principal_id = $1 AND k.key = $2 AND k.resource_id = attempt
   AND k.state = 'in_progress' AND k.response_status = 100;
   IF NOT FOUND THEN
@@ -4611,7 +4844,8 @@ BEGIN
       RAISE insufficient_privilege USING
         MESSAGE = 'row-level security hides the keys from the owner of their table',
         DETAIL = 'The policies of idempotency_keys are forced on its owner, who sets the mark.',
-        HINT = format('Run: GRANT idempotency_app TO %I;', CURRENT_USER);
+        HINT = format('Let the policy for app.principal apply to %I too, as with: '
+          'ALTER POLICY own_keys ON %s TO PUBLIC;', CURRENT_USER, '@extschema@.idempotency_keys');
     END IF;
     PERFORM FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = $1 AND k.key = $2;
     IF NOT FOUND THEN
@@ -4660,7 +4894,8 @@ SET jit = off
 AS $$
 BEGIN
   UPDATE @extschema@.idempotency_keys
-  SET response_status = 100
+  SET response_status = 100,
+    expires_at = (response_body ->> 'keep_until')::timestamptz
   WHERE principal_id = principal AND key = id AND resource_id = attempt
   AND state = 'in_progress' AND response_status = 101
   AND NOT response_body ? 'first_status';
@@ -5547,11 +5782,14 @@ COMMENT ON FUNCTION @extschema@.idempotency_end_form(
 --   response_body    expires_at        when a stored response will expire, by its ttl
 --                    keep_until        how long the row stays if it gets no response
 --                    takeover_seconds  takeover_after of the session that claimed it, if recorded
+--                    case_expires      present if unknown_outcome_ttl had a limit at the claim
 --                    first_status      the status of an unstored response that ended the attempt
 --
 -- However short the ttl is, neither a retry nor the cleanup may treat a running attempt as expired.
 -- So a new row expires at keep_until, which is no earlier than the time of the claim plus
--- takeover_after plus unknown_outcome_ttl. The last of these settings is at least a day.
+-- takeover_after plus unknown_outcome_ttl. The last of these settings is at least a day, and counts
+-- as a day here if it is never. The mark sets the column expires_at to infinity, unless the row has
+-- case_expires. Whatever ends the attempt without an open case gives the row a finite expiry again.
 --
 -- The extension and the SQL-only installation share these functions, which run with the privileges
 -- of the calling role. Their statements are planned anew in each call, which is too slow for the
@@ -5698,7 +5936,7 @@ DECLARE
   -- created_at. The new case gets another one, so that a repeated release leaves it alone.
   claimed_at timestamptz := (claim ->> 'created_at')::timestamptz + interval '1 microsecond';
   ttl interval;
-  unknown_outcome_ttl interval;
+  case_ttl interval;
   expiry timestamptz;
   keep_until timestamptz;
   body jsonb;
@@ -5706,13 +5944,15 @@ DECLARE
 BEGIN
   EXECUTE format($query$
     SELECT coalesce($1, %1$s.idempotency_setting('key_ttl'::text)),
-      %1$s.idempotency_setting('unknown_outcome_ttl'::text)$query$, home)
-  INTO ttl, unknown_outcome_ttl
+      nullif(%1$s.idempotency_setting('unknown_outcome_ttl'::text), 'never')$query$, home)
+  INTO ttl, case_ttl
   USING claim ->> 'ttl';
   expiry := (claimed_at AT TIME ZONE 'UTC' + ttl) AT TIME ZONE 'UTC';
   keep_until := greatest(expiry, claimed_at + make_interval(
-    secs => (claim ->> 'takeover_seconds')::integer + extract(epoch FROM unknown_outcome_ttl)));
-  body := jsonb_build_object('first_status', 500, 'keep_until', keep_until, 'expires_at', expiry);
+    secs => (claim ->> 'takeover_seconds')::integer
+      + extract(epoch FROM coalesce(case_ttl, '1 day'))));
+  body := jsonb_strip_nulls(jsonb_build_object('first_status', 500, 'keep_until', keep_until,
+    'expires_at', expiry, 'case_expires', case_ttl > '0'));
 
   -- Store the key as an unknown outcome, which is a marked row. The row gets a new
   -- attempt id, or a repeated idempotency_close would think that this attempt still had its mark.
@@ -5728,7 +5968,8 @@ BEGIN
       expires_at = $8
     WHERE k.state = 'in_progress' AND k.response_status = 100$query$, keys)
   USING principal, id, claim ->> 'action', decode(claim ->> 'fingerprint', 'hex'),
-    body, gen_random_uuid(), claimed_at, keep_until;
+    body, gen_random_uuid(), claimed_at,
+    CASE WHEN case_ttl IS NULL THEN 'infinity' ELSE keep_until END;
   EXECUTE format('SELECT created_at = $3 FROM %s WHERE principal_id = $1 AND key = $2', keys)
   INTO is_ours
   USING principal, id, claimed_at;
@@ -6195,7 +6436,11 @@ DECLARE
   expiry timestamptz;
   kept bigint;
 BEGIN
-  EXECUTE format('SELECT expires_at FROM %s WHERE principal_id = $1 AND key = $2', keys)
+  -- A redirect never takes over an infinite expiry, because nothing would shorten it again.
+  EXECUTE format($query$
+    SELECT coalesce(nullif(expires_at, 'infinity'), (response_body ->> 'keep_until')::timestamptz)
+    FROM %s
+    WHERE principal_id = $1 AND key = $2$query$, keys)
   INTO expiry
   USING principal, id;
   LOOP
@@ -6418,7 +6663,10 @@ BEGIN
   INTO times
   USING principal, id;
   expiry := CASE change
-    WHEN 'keep_unknown' THEN (times ->> 'keep_until')::timestamptz
+    WHEN 'keep_unknown' THEN CASE
+      WHEN times ? 'case_expires' THEN (times ->> 'keep_until')::timestamptz
+      ELSE 'infinity'
+    END
     -- No operator has to look at this key, so it expires with its ttl, but not within 24 hours.
     WHEN 'keep_finished' THEN least((times ->> 'keep_until')::timestamptz,
       greatest((times ->> 'expires_at')::timestamptz, clock_timestamp() + interval '24 hours'))
@@ -6950,7 +7198,7 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'permission denied to erase stored responses',
       DETAIL = format('The role %I may not delete from idempotency_keys.', CURRENT_USER),
-      HINT = 'Call the function as a member of idempotency_app.';
+      HINT = 'Call the function as the role of a service, or pass this role to idempotency_grant.';
   ELSIF has_policies AND NOT (
     -- Under row-level security, we go on only for the table's owner, who could switch the policies
     -- off anyway. We will set app.principal to each principal in turn, and must then see all of its
@@ -6969,7 +7217,7 @@ BEGIN
     RAISE insufficient_privilege USING
       MESSAGE = 'row-level security could hide stored responses',
       DETAIL = format('The policies of idempotency_keys apply to the role %I.', CURRENT_USER),
-      HINT = 'Call the function as a member of idempotency_app that has BYPASSRLS, or that owns '
+      HINT = 'Call the function as the role of a service that has BYPASSRLS, or that owns '
         'the table. If the policies are forced, one has to show the keys of app.principal.';
   END IF;
 
@@ -7187,7 +7435,7 @@ BEGIN
     WHERE principal_id = $1 AND key = $2$query$, home)
   USING principal_id, key, '(settled) ' || held.action,
     response.response_status, response.response_body, resource_id,
-    greatest(held.expires_at, clock_timestamp() + make_interval(
+    greatest(nullif(held.expires_at, 'infinity'), clock_timestamp() + make_interval(
       secs => extract(epoch FROM (held.times ->> 'expires_at')::timestamptz - held.created_at)));
   EXECUTE format('SELECT %s.idempotency_keep_redirects($1, $2, $3)', home)
   USING to_regclass(home || '.idempotency_keys'), principal_id, key;
@@ -7273,6 +7521,7 @@ DECLARE
   held record;
   is_settled boolean;
   ttl interval;
+  case_ttl interval;
   keep_until timestamptz;
 BEGIN
   EXECUTE format('SELECT * FROM %s.idempotency_read_key($1, $2, $3, for_update => true)', home)
@@ -7282,11 +7531,9 @@ BEGIN
   IF is_settled THEN
     EXECUTE format($query$
       SELECT %1$s.idempotency_setting('key_ttl'::text),
-        greatest($1,
-          clock_timestamp() + %1$s.idempotency_setting('unknown_outcome_ttl'::text)::interval)
-      $query$, home)
-    INTO ttl, keep_until
-    USING held.expires_at;
+        nullif(%1$s.idempotency_setting('unknown_outcome_ttl'::text), 'never')$query$, home)
+    INTO ttl, case_ttl;
+    keep_until := greatest(held.expires_at, clock_timestamp() + coalesce(case_ttl, '1 day'));
     -- The response has overwritten the attempt's id and status, so the case gets a new id and a
     -- 500.
     EXECUTE format($query$
@@ -7295,9 +7542,9 @@ BEGIN
         resource_id = $5, expires_at = $6
       WHERE principal_id = $1 AND key = $2$query$, home)
     USING principal_id, key, substr(held.action, length('(settled) ') + 1),
-      jsonb_build_object(
-        'first_status', 500, 'keep_until', keep_until, 'expires_at', created_at + ttl),
-      gen_random_uuid(), keep_until;
+      jsonb_strip_nulls(jsonb_build_object('first_status', 500, 'keep_until', keep_until,
+        'expires_at', created_at + ttl, 'case_expires', case_ttl > '0')),
+      gen_random_uuid(), CASE WHEN case_ttl IS NULL THEN 'infinity' ELSE keep_until END;
     EXECUTE format('SELECT %s.idempotency_keep_redirects($1, $2, $3)', home)
     USING to_regclass(home || '.idempotency_keys'), principal_id, key;
   END IF;
@@ -7439,15 +7686,15 @@ BEGIN
       DETAIL = 'The scheduled cleanup is a job of pg_cron. '
         'CALL idempotency_cleanup() works without it. '
         'The job logs in like a client, so give its role a password, and put that into the '
-        '.pgpass of the server''s system user: see docs/setup.md#delete-expired-keys. '
+        '.pgpass of the server''s system user: see docs/operating.md#by-hand. '
         'After you have scheduled a job, confirm its first run in cron.job_run_details.',
       HINT = CASE
         -- Whoever controls our schema decides what the job runs, so it must not be a superuser's.
         WHEN cron_database = current_database() THEN
           'As a superuser, run: CREATE EXTENSION pg_cron; A login that dumps this database then '
-          'needs BYPASSRLS. Call this function again as a restricted member of idempotency_worker.'
+          'needs BYPASSRLS. Call this function again as a worker that is not a superuser.'
         WHEN cron_is_loaded THEN format(
-          'Choose a member of idempotency_worker that is not a superuser, and schedule its job in '
+          'Choose a worker that is not a superuser, and schedule its job in '
             'the database %s. The schedule is %L, and the command is %L.',
           coalesce(quote_ident(cron_database), 'that cron.database_name names, usually postgres'),
           schedule, command)
@@ -7467,7 +7714,8 @@ BEGIN
     RAISE 'role "%" cannot log in', CURRENT_USER USING
       ERRCODE = 'object_not_in_prerequisite_state',
       DETAIL = 'pg_cron runs a job in a session of the role that scheduled it.',
-      HINT = 'Schedule the cleanup as a role with LOGIN that is a member of idempotency_worker.';
+      HINT = format('Schedule the cleanup as a role with LOGIN, after this grant: '
+        'SELECT %s.idempotency_grant(''ROLE'', ''worker'');', home);
   END IF;
   -- Remove an old job that is switched off or runs in another database, because cron.schedule would
   -- leave it that way.
@@ -7647,7 +7895,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_lookup(text, text, text, boolean) IS
 
 COMMENT ON FUNCTION @extschema@.idempotency_open_cases() IS
 'Counts the keys whose outcome is unknown, and says how old the oldest is and when the first '
-'expires. Reads the whole table, on which its caller needs no privilege. '
+'expires (null if none does). Reads the whole table, on which its caller needs no privilege. '
 'Example: SELECT cases, oldest_age FROM idempotency_open_cases();';
 
 COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets(integer) IS
@@ -7943,13 +8191,14 @@ BEGIN
         IS NOT DISTINCT FROM build
       -- idempotency_delete_expired should belong to the owner of the table of keys. If it does not,
       -- we replace the functions, which corrects the owner. That works only if the caller has the
-      -- privileges of both owners.
+      -- privileges of the table's owner, and may drop the function.
       AND NOT EXISTS (
-        SELECT FROM pg_proc AS p, pg_class AS c
+        SELECT FROM pg_class AS c, pg_proc AS p
+        JOIN pg_namespace AS n ON n.oid = pronamespace
         WHERE p.oid = to_regprocedure(home || '.idempotency_delete_expired(integer)')
         AND c.oid = to_regclass(home || '.idempotency_keys')
         AND proowner <> relowner
-        AND pg_has_role(proowner, 'USAGE')
+        AND (pg_has_role(proowner, 'USAGE') OR pg_has_role(nspowner, 'USAGE'))
         AND pg_has_role(relowner, 'USAGE'));
   END IF;
 
@@ -8172,7 +8421,6 @@ $$;
 DO $$
 DECLARE
   home text := current_setting('idempotency_migrate.home');
-  settings regclass := to_regclass(home || '.idempotency_settings');
   -- These two queries get the schema as $1, and the objects that existed before this run as $2.
   strangers text := 'SELECT oid, xmin, object
     FROM json_to_recordset($2) AS before (oid oid, xmin text, object text, is_ours boolean)
@@ -8193,16 +8441,6 @@ BEGIN
     OR NOT current_setting('idempotency_migrate.replace')::boolean
   THEN
     RETURN;
-  END IF;
-
-  -- Refuse a table idempotency_settings that has other columns than ours. It belongs to the
-  -- application, and the installation would let every role read it.
-  IF settings IS NOT NULL AND '{name, value}' <> ARRAY(
-    SELECT attname FROM pg_attribute WHERE attrelid = settings AND attnum BETWEEN 1 AND 2
-    ORDER BY attnum)
-  THEN
-    RAISE duplicate_table USING MESSAGE = format('%s is not a table of pg_idempotency', settings),
-      HINT = 'Install in a schema of its own, which you choose with --schema.';
   END IF;
 
   -- An object that stays keeps its privileges, unless a restore has lost them. One that we create
@@ -8233,11 +8471,6 @@ BEGIN
       HINT = coalesce(nullif(hint, ''), 'Use a schema that you own, and in which the application '
         'has no such name. Choose it with --schema.');
   END;
-  IF settings IS NULL THEN -- the table is new
-    EXECUTE format('SELECT %s.idempotency_install_revoke($1)', home)
-    USING to_regclass(home || '.idempotency_settings');
-    EXECUTE format('GRANT SELECT ON %s.idempotency_settings TO PUBLIC', home);
-  END IF;
   EXECUTE format('COMMENT ON FUNCTION %s.idempotency_version() IS %L', home,
     format('%s Installed build: %s',
       obj_description(to_regprocedure(home || '.idempotency_version()'), 'pg_proc'),
@@ -8334,39 +8567,30 @@ BEGIN
   END LOOP;
 END
 $$;
--- Moves the settings when the kind of installation changes. The extension stores a database's
--- settings with ALTER DATABASE, and the SQL-only installation stores them in a table.
+-- Moves the settings into the table when the SQL-only installation replaces the extension. The
+-- extension also stores them with ALTER DATABASE. Those values would win over the table, and
+-- without the extension only a superuser could change them.
 DO $$
 DECLARE
   settings regclass := to_regclass(
     current_setting('idempotency_migrate.home') || '.idempotency_settings');
-  installed text := current_setting('idempotency_migrate.installed');
-  wanted text := current_setting('idempotency_migrate.wanted');
-  of_database jsonb := (
-    SELECT coalesce(jsonb_object_agg(pair[1], pair[2]), '{}')
-    FROM pg_db_role_setting
-    JOIN pg_database AS d ON d.oid = setdatabase
-    CROSS JOIN unnest(setconfig) AS item
-    CROSS JOIN regexp_match(item, '^idempotency[.]([^=]+)=(.*)$') AS pair
-    WHERE datname = current_database() AND setrole = 0 AND pair IS NOT NULL);
   name text;
   value text;
 BEGIN
-  IF installed = 'portable' AND wanted = 'extension' AND settings IS NOT NULL THEN
-    FOR name, value IN EXECUTE format('DELETE FROM %s RETURNING name, value', settings) LOOP
-      -- A value that ALTER DATABASE has set wins over the value in the table idempotency_settings.
-      CONTINUE WHEN of_database ? name;
-      EXECUTE format('ALTER DATABASE %I SET idempotency.%I = %L', current_database(), name, value);
-      SET LOCAL idempotency_migrate.changes =
-        'the settings hold in new connections, so let your services reconnect';
-    END LOOP;
-  ELSIF installed = 'extension' AND wanted = 'portable' THEN
-    EXECUTE format('DELETE FROM %s', settings);
-    FOR name, value IN SELECT * FROM jsonb_each_text(of_database) LOOP
-      EXECUTE format('INSERT INTO %s VALUES ($1, $2)', settings) USING name, value;
-      EXECUTE format('ALTER DATABASE %I RESET idempotency.%I', current_database(), name);
-    END LOOP;
+  IF current_setting('idempotency_migrate.installed') <> 'extension'
+    OR current_setting('idempotency_migrate.wanted') <> 'portable'
+  THEN
+    RETURN;
   END IF;
+
+  FOR name, value IN EXECUTE format('SELECT * FROM %s.idempotency_install_database_settings()',
+    current_setting('idempotency_migrate.home'))
+  LOOP
+    EXECUTE format(
+      'INSERT INTO %s VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = $2', settings)
+    USING name, value;
+    EXECUTE format('ALTER DATABASE %I RESET idempotency.%I', current_database(), name);
+  END LOOP;
 END
 $$;
 -- Adds the tables and privileges that are missing. The setting idempotency_migrate.changes
@@ -8438,23 +8662,30 @@ DECLARE
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
-  -- The table's owner could put code into a default or a CHECK constraint, and our INSERT would run
-  -- that code with the caller's privileges. So we run the test request only if the owner is a
-  -- member of the caller's role, and thus has nothing to gain.
-  is_trusted boolean := (
-    SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
+  owner regrole := (SELECT relowner FROM pg_class WHERE oid = keys);
+  trial text := format($trial$
+    SELECT FROM %1$s.idempotency_begin(%2$L::uuid, %3$L::uuid, 'migrate'::text, sha256(''));
+    SELECT FROM %1$s.idempotency_complete(%2$L::uuid, %3$L::uuid, 204)$trial$,
+    home, principal, key);
 BEGIN
   EXECUTE format('SELECT count(%s.idempotency_setting(name)) FROM unnest($1) AS name', home)
   USING '{key_ttl, key_format, wait_timeout, response_limit, reuse_status, error_url}'::text[];
-  IF is_guarded OR NOT is_trusted OR NOT has_table_privilege(keys, 'INSERT') THEN
+  IF is_guarded OR NOT has_table_privilege(keys, 'INSERT') THEN
     RETURN;
   END IF;
 
   BEGIN
-    EXECUTE format(
-      'SELECT %1$s.idempotency_begin($1, $2, $3, %1$s.idempotency_fingerprint($4, $5))', home)
-    USING principal, key, 'migrate', 'POST', '/';
-    EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
+    -- The table's owner could put code into a default or a CHECK constraint, and our INSERT would
+    -- run that code. So the request runs only with privileges that the owner has anyway.
+    IF pg_has_role(owner, CURRENT_USER, 'MEMBER') THEN
+      EXECUTE trial;
+    ELSIF current_setting('is_superuser')::boolean THEN
+      SET LOCAL citus.enable_ddl_propagation = off;
+      EXECUTE format('CREATE FUNCTION pg_temp.idempotency_trial() RETURNS void '
+        'LANGUAGE plpgsql SECURITY DEFINER AS %L', format('BEGIN EXECUTE %L; END', trial));
+      EXECUTE format('ALTER FUNCTION pg_temp.idempotency_trial() OWNER TO %s', owner);
+      PERFORM pg_temp.idempotency_trial();
+    END IF;
     RAISE transaction_rollback;
   EXCEPTION
     -- Both errors mean that the trial claim above has worked. Its random principal does not exist,

@@ -22,17 +22,6 @@ BEGIN
     RETURN;
   END IF;
 
-  BEGIN
-    CREATE FUNCTION @extschema@.idempotency_outside_script(statement text)
-    RETURNS void
-    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE
-    AS 'MODULE_PATHNAME', 'idempotency_outside_script';
-  EXCEPTION WHEN undefined_function THEN
-    RAISE object_not_in_prerequisite_state USING
-      MESSAGE = 'this session still has the library of an earlier version of pg_idempotency',
-      DETAIL = 'A session keeps the library that it has loaded.',
-      HINT = 'Connect again. If shared_preload_libraries names pg_idempotency, restart the server.';
-  END;
   EXECUTE outside USING format(
     'SELECT %1$s.idempotency_install_new_routines(%1$L::regnamespace, %2$L::name[])', home, known);
   IF known <> '{}' THEN
@@ -49,6 +38,7 @@ BEGIN
       $install$
       $do$, home);
   END IF;
-  DROP FUNCTION @extschema@.idempotency_outside_script(text);
 END
 $$;
+
+DROP FUNCTION @extschema@.idempotency_outside_script(text);

@@ -20,3 +20,18 @@ SELECT set_config('idempotency_migrate.known', ARRAY(
   JOIN pg_depend ON (refclassid, refobjid, deptype) = (e.tableoid, e.oid, 'e')
   JOIN pg_proc AS p ON (p.tableoid, p.oid) = (classid, objid)
   WHERE extname = 'pg_idempotency')::text, true);
+
+-- Only epilogue.sql calls this function, and then drops it.
+DO $$
+BEGIN
+  CREATE FUNCTION @extschema@.idempotency_outside_script(statement text)
+  RETURNS void
+  LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE
+  AS 'MODULE_PATHNAME', 'idempotency_outside_script';
+EXCEPTION WHEN undefined_function THEN
+  RAISE object_not_in_prerequisite_state USING
+    MESSAGE = 'this session still has the library of an earlier version of pg_idempotency',
+    DETAIL = 'A session keeps the library that it has loaded.',
+    HINT = 'Connect again. If shared_preload_libraries names pg_idempotency, restart the server.';
+END
+$$;

@@ -13,23 +13,30 @@ DECLARE
   is_guarded boolean := row_security_active(keys) OR EXISTS (
     SELECT FROM pg_trigger
     WHERE tgrelid = keys AND NOT tgisinternal AND tgname <> 'idempotency_check_completed');
-  -- The table's owner could put code into a default or a CHECK constraint, and our INSERT would run
-  -- that code with the caller's privileges. So we run the test request only if the owner is a
-  -- member of the caller's role, and thus has nothing to gain.
-  is_trusted boolean := (
-    SELECT pg_has_role(relowner, CURRENT_USER, 'MEMBER') FROM pg_class WHERE oid = keys);
+  owner regrole := (SELECT relowner FROM pg_class WHERE oid = keys);
+  trial text := format($trial$
+    SELECT FROM %1$s.idempotency_begin(%2$L::uuid, %3$L::uuid, 'migrate'::text, sha256(''));
+    SELECT FROM %1$s.idempotency_complete(%2$L::uuid, %3$L::uuid, 204)$trial$,
+    home, principal, key);
 BEGIN
   EXECUTE format('SELECT count(%s.idempotency_setting(name)) FROM unnest($1) AS name', home)
   USING '{key_ttl, key_format, wait_timeout, response_limit, reuse_status, error_url}'::text[];
-  IF is_guarded OR NOT is_trusted OR NOT has_table_privilege(keys, 'INSERT') THEN
+  IF is_guarded OR NOT has_table_privilege(keys, 'INSERT') THEN
     RETURN;
   END IF;
 
   BEGIN
-    EXECUTE format(
-      'SELECT %1$s.idempotency_begin($1, $2, $3, %1$s.idempotency_fingerprint($4, $5))', home)
-    USING principal, key, 'migrate', 'POST', '/';
-    EXECUTE format('SELECT %s.idempotency_complete($1, $2, 204)', home) USING principal, key;
+    -- The table's owner could put code into a default or a CHECK constraint, and our INSERT would
+    -- run that code. So the request runs only with privileges that the owner has anyway.
+    IF pg_has_role(owner, CURRENT_USER, 'MEMBER') THEN
+      EXECUTE trial;
+    ELSIF current_setting('is_superuser')::boolean THEN
+      SET LOCAL citus.enable_ddl_propagation = off;
+      EXECUTE format('CREATE FUNCTION pg_temp.idempotency_trial() RETURNS void '
+        'LANGUAGE plpgsql SECURITY DEFINER AS %L', format('BEGIN EXECUTE %L; END', trial));
+      EXECUTE format('ALTER FUNCTION pg_temp.idempotency_trial() OWNER TO %s', owner);
+      PERFORM pg_temp.idempotency_trial();
+    END IF;
     RAISE transaction_rollback;
   EXCEPTION
     -- Both errors mean that the trial claim above has worked. Its random principal does not exist,

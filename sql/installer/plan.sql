@@ -103,13 +103,14 @@ BEGIN
         IS NOT DISTINCT FROM build
       -- idempotency_delete_expired should belong to the owner of the table of keys. If it does not,
       -- we replace the functions, which corrects the owner. That works only if the caller has the
-      -- privileges of both owners.
+      -- privileges of the table's owner, and may drop the function.
       AND NOT EXISTS (
-        SELECT FROM pg_proc AS p, pg_class AS c
+        SELECT FROM pg_class AS c, pg_proc AS p
+        JOIN pg_namespace AS n ON n.oid = pronamespace
         WHERE p.oid = to_regprocedure(home || '.idempotency_delete_expired(integer)')
         AND c.oid = to_regclass(home || '.idempotency_keys')
         AND proowner <> relowner
-        AND pg_has_role(proowner, 'USAGE')
+        AND (pg_has_role(proowner, 'USAGE') OR pg_has_role(nspowner, 'USAGE'))
         AND pg_has_role(relowner, 'USAGE'));
   END IF;
 

@@ -51,6 +51,7 @@ class Database:
 
     def install_sql_only(self) -> None:
         run("migrations/migrate", "portable", self.conninfo())
+        self.connect().execute("SELECT idempotency_grant('service')")
         self.connect().execute("INSERT INTO principals VALUES (idempotency_key('user', 'someone'))")
 
 
@@ -58,8 +59,7 @@ class Database:
 def server() -> Iterator[str]:
     with running_cluster() as cluster:
         with psycopg.connect(cluster.conninfo) as session:
-            session.execute("CREATE ROLE idempotency_app; CREATE ROLE idempotency_worker")
-            session.execute("CREATE ROLE service LOGIN IN ROLE idempotency_app")
+            session.execute("CREATE ROLE service LOGIN")
         yield cluster.conninfo
 
 
@@ -159,12 +159,12 @@ def test_the_installer_restores_each_grant_that_a_service_needs(database: Databa
     moved = Database(database.server, database.sessions)
     dump = run("pg_dump", "--format=custom", database.conninfo())
     run("pg_restore", "--no-owner", "--no-acl", "--dbname", moved.conninfo(), stdin=dump)
-    run("migrations/migrate", "up", moved.conninfo())
+    run("migrations/migrate", "setup", moved.conninfo(), "--service=service", "--no-job")
 
     service = moved.connect("service")
     service.execute("BEGIN")
     assert value(service, OPEN, UUID_V7) == "run"
-    moved.connect(options="-c role=idempotency_worker").execute("CALL idempotency_cleanup()")
+    moved.connect(moved.name).execute("CALL idempotency_cleanup()")
 
 
 def test_sql_only_settings_hold_beside_a_preloaded_library(database: Database) -> None:
@@ -204,7 +204,8 @@ def test_the_cleanup_waits_longer_only_for_the_partition_that_is_needed_next(
     session.execute(
         """
         DROP TABLE idempotency_keys_first;
-        CREATE TABLE waits (n serial, timeout text);
+        CREATE TABLE waits (n integer GENERATED ALWAYS AS IDENTITY, timeout text);
+        GRANT INSERT ON waits TO idempotency_owner;
         CREATE FUNCTION note_wait() RETURNS event_trigger LANGUAGE plpgsql AS $$
         BEGIN
           INSERT INTO public.waits (timeout) VALUES (current_setting('lock_timeout'));

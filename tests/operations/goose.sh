@@ -42,7 +42,5 @@ new_shop
 test_that 'our files go up with the extension' sudo -u postgres "${our_files[@]}" dbname=shop up
 test_that 'migrate finds them applied' \
   ends_with 0 '^applied 00003' sudo -u postgres "$work/pg_idempotency/migrations/migrate" status dbname=shop
-test_that "the README's statement adds the missing grants" \
-  ends_with 0 'granted EXECUTE .*idempotency_lookup' sudo -u postgres psql shop --command "$(tests/support/manual.py example after-goose)"
 test_that 'our files go down' sudo -u postgres "${our_files[@]}" dbname=shop down-to 0
 test_that 'the extension is gone' extensions_are 0

@@ -36,19 +36,32 @@ MORE_WORK = b"""
       convert_to('[' || repeat('1, ', 100) || '1]', 'UTF8'));
     SELECT idempotency_remove_secrets(text 'POST /*');
     CALL idempotency_cleanup();"""
+# The steps of an update from version 1.
+UPDATE = b"""
+    CREATE ROLE idempotency_app;
+    GRANT SELECT ON idempotency_keys TO idempotency_app;
+    ALTER TABLE idempotency_settings DROP CONSTRAINT made_by_pg_idempotency;
+    SELECT idempotency_install();"""
 # A call in a routine's source, up to the first character that format() or quoting may change.
 CALL = r"\.(idempotency_\w+\([^\n()%']*)"
 # These routines only mention the others: in a signature, a hint or a statement that they return.
 MENTIONS = {
-    "idempotency_install_grants: idempotency_objects(",
+    "idempotency_install_routines: idempotency_objects(",
+    "idempotency_install_cases: idempotency_install_cases(regnamespace",
+    "idempotency_install_heirs: idempotency_grant(",
+    "idempotency_schedule_cleanup: idempotency_grant(",
     "idempotency_read_setting: idempotency_configure(",
     "idempotency_schedule_cleanup: idempotency_cleanup(NULL::integer",
     "idempotency_check_statement: idempotency_check_deferred(boolean",
     "idempotency_check_statement: idempotency_check_by_name(boolean",
     "idempotency_check_statement: idempotency_check_deferred(",
 }
-# Both installations have this call, but only the extension reaches it.
-EXTENSION_ONLY = {"idempotency_add_message_principal: idempotency_find_request($1, $2"}
+# Both installations have these calls, but only the extension reaches them.
+EXTENSION_ONLY = {
+    "idempotency_add_message_principal: idempotency_find_request($1, $2",
+    "idempotency_install_access: idempotency_install_partition_access($1",
+    "idempotency_install_cases: idempotency_run_as_owner($1, $2",
+}
 
 
 class Observed(NamedTuple):
@@ -73,7 +86,7 @@ def run_workload(conninfo: str, installation: str) -> None:
     run(*psql, "--file", "tests/regress/helpers.sql")
     for name in WORKLOAD:
         run(*psql, "--file", ROOT / f"tests/regress/sql/{name}.sql")
-    run(*psql, stdin=MORE_WORK)
+    run(*psql, stdin=MORE_WORK + UPDATE)
     if installation == "extension":
         run("migrations/migrate", "up", conninfo, "migrations/partitioned")
         run(

@@ -1,5 +1,5 @@
--- Step 2 of setup, after the installer: gives each service access. It adds a line for each change to
--- the setting idempotency_migrate.report.
+-- Step 2 of setup, after the installer: gives each service access. It adds a line for each change
+-- to the setting idempotency_migrate.report.
 DO $$
 DECLARE
   home regnamespace := current_setting('idempotency_migrate.home');

@@ -89,7 +89,6 @@ def test_trigger_of_a_service_gains_nothing_and_an_update_revokes_the_privilege(
     for statement in "CALL idempotency_cleanup()", "DELETE FROM principals":
         with pytest.raises(psycopg.errors.RaiseException) as raised:
             shop.sql(statement)
-        # PostgreSQL 18 fires it as the role that has deleted, which is then the owner too.
         assert "runs as idempotency_owner" in str(raised.value)
 
     assert f"revoked TRIGGER on public.idempotency_keys from {shop.app}" in shop.migrate("up")

@@ -53,10 +53,11 @@ def test_migration_and_its_rollback_keep_the_policies(shop: Shop) -> None:
         CREATE POLICY own_keys ON idempotency_keys USING (EXISTS (
           SELECT WHERE principal_id = nullif(current_setting('app.principal', true), '')::uuid))"""
     )
-    policies = shop.sql("TABLE pg_policies")
+    query = "SELECT * FROM pg_policies WHERE tablename = 'idempotency_keys'"
+    policies = shop.sql(query)
     for verb in "up", "down":
         shop.migrate(verb, FOLDER)
-        assert shop.serves(shop.app) and shop.sql("TABLE pg_policies") == policies
+        assert shop.serves(shop.app) and shop.sql(query) == policies
         assert shop.value("SELECT count(*) FROM idempotency_keys", shop.app) == 0
         assert not shop.value(READABLE, shop.app)
 

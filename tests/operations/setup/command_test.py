@@ -33,7 +33,6 @@ def refusal(shop: Shop, command: str) -> str:
 
 
 def install_as_owner(shop: Shop) -> str:
-    shop.create_roles()
     return shop.shell(SUPERUSER, f"{AS_OWNER} --no-job")
 
 
@@ -68,19 +67,13 @@ def test_owner_who_is_the_service_needs_no_administrator(shop: Shop) -> None:
     assert request(shop, "shop_owner") == "started"
 
 
-def test_owner_is_told_what_an_administrator_has_to_grant(shop: Shop) -> None:
-    assert "you may not grant idempotency_app to shop_app" in refusal(shop, AS_OWNER)
-
-
 def test_each_service_gets_access_whatever_its_name(shop: Shop) -> None:
     shop.psql(SUPERUSER, """CREATE ROLE "A, 'b\\" LOGIN; REVOKE ALL ON DATABASE shop FROM PUBLIC""")
     shop.psql("shop_owner", "ALTER DATABASE shop SET standard_conforming_strings = off")
     shop.shell(SUPERUSER, NO_JOB + """ --service="A, 'b\\\\" """)
-    members = """
-        SELECT count(*) FROM pg_auth_members
-        WHERE roleid = 'idempotency_app'::regrole
-        AND has_database_privilege(member, 'shop', 'CONNECT')"""
-    assert (shop.psql(SUPERUSER, members), request(shop)) == ("2", "started")
+    service = """SET ROLE "A, 'b\\"; SELECT count(*) FROM idempotency.idempotency_keys
+        HAVING has_database_privilege('shop', 'CONNECT')"""
+    assert (request(shop), shop.psql(SUPERUSER, service)) == ("started", "1")
 
 
 def test_first_run_needs_a_service_that_exists(shop: Shop) -> None:
@@ -88,21 +81,21 @@ def test_first_run_needs_a_service_that_exists(shop: Shop) -> None:
     assert "--service" in refusal(shop, NO_JOB.replace("--service shop_app", ""))
 
 
-def test_service_that_would_not_inherit_is_refused(shop: Shop) -> None:
+def test_service_that_inherits_nothing_gets_access(shop: Shop) -> None:
     shop.psql(SUPERUSER, "ALTER ROLE shop_app NOINHERIT")
-    assert "does not inherit" in refusal(shop, NO_JOB)
+    shop.shell(SUPERUSER, NO_JOB)
+    assert request(shop) == "started"
 
 
-@pytest.mark.parametrize("schema", ["idempotency", "public"])
-def test_schema_of_a_lesser_role_is_refused(shop: Shop, schema: str) -> None:
-    shop.psql("shop_owner", "CREATE SCHEMA idempotency")
-    assert f"{schema} belongs to the role shop_owner" in refusal(
-        shop, f"{NO_JOB} --schema {schema}"
-    )
+def test_second_database_is_closed_to_the_service_of_the_first(shop: Shop) -> None:
+    application(shop, "wiki")
+    for command in NO_JOB.replace("shop", "wiki"), NO_JOB:
+        assert "0 critical, 0 warning" in shop.shell(SUPERUSER, command)
+    reads = "SELECT has_table_privilege('wiki_app', 'idempotency.idempotency_keys', 'SELECT')"
+    assert (request(shop), shop.psql(SUPERUSER, reads)) == ("started", "f")
 
 
 def test_table_that_a_lesser_role_has_planted_is_refused(shop: Shop) -> None:
-    shop.psql(SUPERUSER, example("notice-schema"))
     shop.psql("shop_owner", "CREATE TABLE idempotency_keys ()")
     assert "belongs to the role shop_owner" in refusal(shop, f"{NO_JOB} --schema public")
 
@@ -133,7 +126,6 @@ def test_principals_of_the_application_need_a_choice(
         GRANT ALL ON principals TO shop_app"""
     shop.psql("shop_owner", table)
     assert f"--schema {schema}" in refusal(shop, NO_JOB)
-    shop.psql(SUPERUSER, example("notice-schema"))
     shop.shell(SUPERUSER, f"{NO_JOB} --schema {schema}")
     shop.schema = schema
     assert request(shop) == "started"
@@ -149,42 +141,6 @@ def test_shared_schema_is_not_opened_to_everybody(shop: Shop) -> None:
     shop.shell(SUPERUSER, example("production-dump"))
 
 
-def test_second_database_is_refused_until_both_are_restricted(shop: Shop) -> None:
-    shop.shell(SUPERUSER, NO_JOB)
-    application(shop, "wiki")
-    for_wiki = NO_JOB.replace("shop", "wiki")
-    restrict = (
-        "REVOKE CONNECT ON DATABASE shop FROM PUBLIC; GRANT CONNECT ON DATABASE shop TO shop_app"
-    )
-    assert "wiki_app could read the responses in the database shop" in refusal(shop, for_wiki)
-    shop.psql(SUPERUSER, restrict)
-    assert "shop_app could read the responses in the database wiki" in refusal(shop, for_wiki)
-    shop.psql(SUPERUSER, restrict.replace("shop", "wiki"))
-    shop.shell(SUPERUSER, for_wiki)
-
-
-def test_login_that_inherits_from_the_service_cannot_enter_another_database(shop: Shop) -> None:
-    shop.shell(SUPERUSER, NO_JOB)
-    application(shop, "wiki")
-    logins = """
-        REVOKE CONNECT ON DATABASE shop, wiki FROM PUBLIC;
-        CREATE ROLE editor LOGIN IN ROLE wiki_app;
-        GRANT CONNECT ON DATABASE shop TO editor"""
-    shop.psql(SUPERUSER, logins)
-    assert "editor could read" in refusal(shop, NO_JOB.replace("shop", "wiki"))
-
-
-def test_login_that_has_to_set_its_role_cannot_enter_this_database(shop: Shop) -> None:
-    application(shop, "wiki")
-    shop.shell(SUPERUSER, NO_JOB.replace("shop", "wiki"))
-    logins = """
-        CREATE ROLE authenticator LOGIN NOINHERIT IN ROLE wiki_app;
-        REVOKE CONNECT ON DATABASE wiki FROM PUBLIC;
-        ALTER ROLE wiki_app NOLOGIN"""
-    shop.psql(SUPERUSER, logins)
-    assert "authenticator could read" in refusal(shop, NO_JOB)
-
-
 def test_update_keeps_the_keys_and_what_the_operator_has_revoked(shop: Shop) -> None:
     shop.shell(SUPERUSER, example("setup-extension"))
     earlier = "UPDATE pg_extension SET extversion = '1.11' WHERE extname = 'pg_idempotency'"
@@ -197,14 +153,11 @@ def test_update_keeps_the_keys_and_what_the_operator_has_revoked(shop: Shop) -> 
     said = shop.shell(SUPERUSER, NO_JOB.replace("--service shop_app", ""))
     assert said.startswith("updated the extension") and request(shop) == "replay"
     shop.shell(SUPERUSER, example("production-dump"), status=1)
-    shop.psql(SUPERUSER, said.split("run: ")[1].splitlines()[0])
-    shop.shell(SUPERUSER, example("production-dump"))
 
 
 @pytest.mark.parametrize("is_sql_only", [False, True])
 def test_restore_without_privileges_is_completed(shop: Shop, is_sql_only: bool) -> None:
     command = f"{AS_OWNER} --no-job" if is_sql_only else NO_JOB
-    shop.create_roles()
     shop.shell(SUPERUSER, command)
     assert request(shop) == "started"
     shop.shell(SUPERUSER, example("production-dump"))
@@ -218,12 +171,6 @@ def test_restore_without_privileges_is_completed(shop: Shop, is_sql_only: bool) 
     assert "0 critical, 0 warning" in shop.shell(SUPERUSER, command)
     assert (request(shop), shop.psql(SUPERUSER, privileges)) == ("replay", before)
     shop.shell(SUPERUSER, example("production-dump"))
-
-
-def test_pg_cron_that_is_not_loaded_is_left_to_the_operator(shop: Shop) -> None:
-    said = shop.shell(SUPERUSER, SETUP, status=3)
-    assert "pg_cron is not loaded" in said and "setup.md#delete-expired-keys" in said
-    assert request(shop) == "started"
 
 
 def test_doctor_examines_the_server_that_psql_has_chosen(shop: Shop) -> None:

@@ -21,19 +21,22 @@ run_script() { psql --no-psqlrc --quiet --dbname "$database" --file "$work/schem
 
 principal="'00000000-0000-7000-8000-000000000001'"
 request="$principal, '01890a5d-ac96-7b7c-8f89-37c3d0a6c001', 'a', sha256('x')"
-# With the documented role alone, and nothing on the search path.
+as_service() { # EXPECTED SCHEMA STATEMENT...
+  is "$1" "$database" "SELECT FROM $2.idempotency_grant('service')" 'SET ROLE service' "${@:3}"
+}
+# With the documented grant alone, and nothing on the search path.
 stores() { # SCHEMA
-  is $'commit_and_again\nreplay|422' "$database" 'SET ROLE idempotency_app' "SET search_path = ''" \
+  as_service $'commit_and_again\nreplay|422' "$1" "SET search_path = ''" \
     "SELECT next FROM $1.idempotency_open(
       jsonb_build_object('user', $principal, 'key', $principal, 'action', 'a', 'fingerprint', repeat('0', 64)))" \
     "SELECT outcome, response_status FROM $1.idempotency_save_final($request, 422)"
 }
 replays() { # SCHEMA
-  is 'replay|422' "$database" 'SET ROLE idempotency_app' \
+  is 'replay|422' "$database" 'SET ROLE service' \
     "SELECT outcome, response_status FROM $1.idempotency_begin($request)"
 }
 opens_for_a_new_user() { # NEXT
-  is "$1" "$database" 'SET client_min_messages = error' 'SET ROLE idempotency_app' "SELECT next FROM idempotency_open(
+  as_service "$1" public 'SET client_min_messages = error' "SELECT next FROM idempotency_open(
     jsonb_build_object('user', gen_random_uuid(), 'key', $principal, 'action', 'a', 'fingerprint', repeat('0', 64)))"
 }
 restores_and_replays() { # SCHEMA
@@ -43,7 +46,7 @@ restores_and_replays() { # SCHEMA
     replays "$1" && prints 'nothing to do' migrate up
 }
 tables() { # DATABASE
-  pg_dump --schema-only --table principals --table idempotency_keys "$1" |
+  pg_dump --schema-only --no-privileges --table principals --table idempotency_keys "$1" |
     grep -v -e '^.\(un\)\?restrict ' -e '^$'
 }
 has_the_tables_of() { tables "$1" >"$work/tables" && tables "$database" | diff "$work/tables" -; } # DATABASE
@@ -56,12 +59,13 @@ history_is() { # VERSIONS: those that were taken back are negative
 }
 
 start_server
+sql postgres 'CREATE ROLE service'
 migrations/migrate script >"$work/schema.sql"
 
 # As goose installs.
 next_database "$goose_table" "$record VALUES (0, true)"
 for number in 1 2 3; do
-  sql "$database" "$(sed '/+goose Down/,$d' migrations/0000"$number"_*.sql)" "$record VALUES ($number, true)"
+  sql "$database" "$(sed '/+goose Down/,$d' migrations/0000"$number"_*.sql)" "$record VALUES ($number, true)" >/dev/null
 done
 by_goose=$database
 given up
@@ -72,10 +76,8 @@ given down
 given up
 uninstall
 test_that migrate_leaves_the_history_of_goose_alone history_is '0 1 2 3'
-sql "$database" "$(sed -s '/+goose Down/,$d' migrations/*.sql)"
-test_that install_adds_only_the_constraint_to_the_migrations \
-  is 'added the constraint made_by_pg_idempotency to public.principals' "$database" \
-  "SELECT change FROM idempotency_install() AS change WHERE change NOT LIKE 'granted %'"
+sql "$database" "$(sed -s '/+goose Down/,$d' migrations/*.sql)" >/dev/null
+test_that install_adds_nothing_to_the_migrations is '' "$database" 'SELECT idempotency_install()'
 
 # Without a checkout.
 next_database 'CREATE EXTENSION pg_idempotency'
@@ -90,8 +92,6 @@ test_that migrate_understands_install prints 'nothing to do' migrate up
 test_that a_dump_after_install_has_the_keys restores_and_replays public
 
 # A broken installation.
-sql "$database" 'REVOKE UPDATE ON idempotency_keys FROM idempotency_app'
-test_that up_grants_a_lost_privilege ends_with 0 '^granted UPDATE' migrate up
 sql "$database" "ALTER DATABASE $database SET idempotency.key_ttl = 'two days'"
 test_that up_fails_with_a_wrong_setting ends_with 1 'two days' migrate up
 sql "$database" "ALTER DATABASE $database RESET ALL" \
@@ -100,7 +100,8 @@ test_that up_fails_without_the_primary_key ends_with 1 'does not work' migrate u
 test_nothing it_does_not_say_nothing_to_do "$(grep 'nothing to do' "$work/said")"
 sql "$database" 'DROP TABLE idempotency_keys'
 test_that up_creates_a_lost_table prints 'applied 00002_idempotency_keys.sql
-created the table public.idempotency_keys' eval 'migrate up | grep -v ^granted'
+created the table public.idempotency_keys
+gave public.idempotency_keys to idempotency_owner' migrate up
 given portable
 sql "$database" 'DROP FUNCTION idempotency_end_with_headers'
 test_that up_creates_a_lost_function ends_with 0 '^replaced the functions' migrate up
@@ -150,7 +151,7 @@ done
 
 next_database 'CREATE TABLE principals (id serial PRIMARY KEY)'
 test_that principals_that_do_not_fit_get_a_warning ends_with 0 'has no foreign key' run_script
-test_that keys_work_beside_them is replay "$database" 'SET ROLE idempotency_app' \
+test_that keys_work_beside_them as_service replay public \
   "SELECT outcome FROM idempotency_save_final($request, 422)"
 
 # The keys of the application.
@@ -200,27 +201,6 @@ for object in "FUNCTION idempotency_version() RETURNS text RETURN 'ours'" 'TYPE 
   test_that "an installation takes no object of the application: $object" \
     ends_with 1 'with --schema' migrate portable
 done
-
-# Default privileges.
-next_database 'CREATE ROLE api' 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON TABLES TO api'
-test_that default_privileges_get_a_warning \
-  ends_with 0 'default privileges give api access to .*idempotency_keys.*idempotency_settings' run_script
-next_database 'ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT ALL ON FUNCTIONS TO api'
-test_that default_privileges_on_the_cleanup_get_a_warning \
-  ends_with 0 'default privileges let api call .*idempotency_cleanup.*idempotency_delete_expired' run_script
-
-readable_partitions() { # ROLE
-  sql "$database" "SELECT count(*) FILTER (WHERE has_table_privilege('$1', relid, 'SELECT')) || ' of ' || count(*)
-    FROM pg_partition_tree('idempotency_keys') WHERE isleaf"
-}
-next_database 'CREATE ROLE backup' 'ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO api, backup'
-given up
-test_that the_warning_names_partitions \
-  ends_with 0 'give api access to .*idempotency_keys_default' migrate up migrations/partitioned
-sql "$database" "$(grep -o 'REVOKE .* FROM api;' "$work/said")" \
-  "SET idempotency.partition_interval = '7d'" 'CALL idempotency_cleanup()'
-test_that new_partitions_do_not_open_the_responses_again ends_with 0 '^0 of [3-9]$' readable_partitions api
-test_that a_role_that_may_read_the_table_can_dump_them ends_with 0 '^\([3-9]\) of \1$' readable_partitions backup
 
 # A schema of our own.
 for installation in extension portable; do
@@ -301,6 +281,9 @@ sql "$database" "CREATE OR REPLACE FUNCTION idempotency.idempotency_version() RE
     RENAME CONSTRAINT \"$(sql "$database" 'SELECT idempotency.idempotency_version()')\" TO \"99.100\""
 by_driver >/dev/null
 test_that an_older_template_keeps_newer_functions is 99.100 "$database" 'SELECT idempotency.idempotency_version()'
+test_that the_template_refuses_a_superuser_here ends_with 1 'Connect as owner' by_driver postgres
+next_database
+given portable
 by_driver postgres >/dev/null
 test_that the_template_keeps_the_installation_that_it_finds is 0 "$database" "$has_extension"
 
@@ -323,5 +306,6 @@ test_that the_template_installs_the_extension_whole stores idempotency
 
 # The services of this database connect as the owner of the tables, who does not own the schema.
 next_database 'REVOKE ALL ON SCHEMA public FROM PUBLIC' 'GRANT USAGE, CREATE ON SCHEMA public TO owner'
-test_that a_schema_of_somebody_else_gets_a_warning \
-  ends_with 0 'you may not grant USAGE ON SCHEMA public' migrations/migrate portable "dbname=$database user=owner"
+test_that a_schema_of_somebody_else_is_no_obstacle migrations/migrate portable "dbname=$database user=owner"
+test_that the_grant_says_what_it_cannot_give_there refuses 'you may not grant USAGE ON SCHEMA public' \
+  "dbname=$database user=owner" "SELECT idempotency_grant('service')"

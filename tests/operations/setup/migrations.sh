@@ -117,11 +117,12 @@ serves() { # ROLE: it calls each function that a library needs
     "SELECT stored FROM idempotency_end_with_headers($request, 200, '<p>', headers => '{\"Content-Type\": \"text/html\"}')" \
     "SELECT status FROM idempotency_begin_request(idempotency_key('user'), 'no key', 'a', sha256(''))" COMMIT
 }
-test_that the_application_needs_no_default_privileges serves idempotency_app
+sql "user=Shop dbname=$database" "SELECT FROM idempotency_grant('service')"
+test_that the_application_needs_no_default_privileges serves service
 
 # Owners, privileges and settings stay when the functions are replaced.
-sql "$database" 'GRANT ALL ON idempotency_keys TO service' 'GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO service WITH GRANT OPTION' \
-  'GRANT SELECT ON idempotency_waiting TO service' 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO stranger' \
+sql "$database" 'GRANT TRUNCATE ON idempotency_keys TO service' 'GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO service WITH GRANT OPTION' \
+  'GRANT SELECT ON idempotency_waiting TO service' 'ALTER DEFAULT PRIVILEGES FOR ROLE "Shop" GRANT EXECUTE ON FUNCTIONS TO stranger' \
   "CREATE FUNCTION idempotency_of_the_application() RETURNS void LANGUAGE sql AS ''"
 privileges() {
   sql "$database" "SELECT oid::regprocedure::text, proowner::regrole, unnest(proacl)::text FROM pg_proc WHERE proname LIKE 'idempotency%'
@@ -130,12 +131,12 @@ privileges() {
 updates_and_keeps_privileges() {
   privileges >"$work/before" &&
     sql "$database" "COMMENT ON FUNCTION idempotency_version IS 'the hash of an older version'" &&
-    ends_with 0 'replaced the functions' $migrate up "dbname=$database" && privileges | diff "$work/before" -
+    ends_with 0 'replaced the functions' $migrate up "dbname=$database user=Shop" && privileges | diff "$work/before" -
 }
-test_that an_update_by_a_superuser_keeps_owners_and_privileges updates_and_keeps_privileges
+test_that an_update_keeps_owners_and_privileges updates_and_keeps_privileges
 sql "$database" 'ALTER FUNCTION idempotency_delete_expired OWNER TO postgres'
 test_that the_cleanup_says_what_to_do_about_another_owner refuses 'Run migrations/migrate up' "$database" 'CALL idempotency_cleanup()'
-test_that that_replaces_the_functions ends_with 0 'replaced the functions' $migrate up "dbname=$database"
+test_that that_replaces_the_functions ends_with 0 'replaced the functions' $migrate up "dbname=$database user=Shop"
 test_that and_the_cleanup_works_again sql "user=Shop dbname=$database" 'CALL idempotency_cleanup()'
 
 settings="SELECT idempotency_setting('key_ttl'), idempotency_setting('key_format'), idempotency_setting('error_url')"
@@ -180,7 +181,7 @@ test_nothing every_client_is_still_there "$(grep -i -e error -e aborted "$work/p
 kill -INT "$clients"
 test_that a_stored_response_survives_that is 'replay 204' "$database" "SELECT start(n) FROM (SELECT substr(key::text, 25)::integer AS n FROM idempotency_keys LIMIT 1) AS k"
 for arguments in '' down up portable 'up a --schema' 'up a --shema b' 'script a' lock lint \
-  setup 'setup a b' 'setup a --service' 'setup a --dry-run' 'up a --no-job' 'remove a'; do
+  setup 'setup a b' 'setup a --service' 'setup a --dry-run' 'up a --no-job' remove; do
   # shellcheck disable=SC2086
   test_that "usage: migrate $arguments" ends_with 2 usage $migrate $arguments
 done

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # A superuser installs, and the role of the application owns the database, and so the schema public.
 # That role can rename the schema and replace our objects in it. None of its code may run as the
-# superuser.
+# superuser, or as the owner of our tables.
 . "$(dirname "$0")/../../support/lib.sh"
 
 next=0
@@ -11,7 +11,7 @@ install() { # extension|portable [FOLDER]
   migrations/migrate "$1" "dbname=$database" >/dev/null
   [ $# = 1 ] || migrations/migrate up "dbname=$database" "$2" >/dev/null
   # The planner runs an immutable function in an index, so even a read of such a table is enough.
-  as shop 'CREATE SCHEMA own' "
+  as shop 'CREATE SCHEMA own' 'GRANT USAGE ON SCHEMA own TO PUBLIC' "
     CREATE FUNCTION own.report() RETURNS boolean LANGUAGE plpgsql IMMUTABLE AS \$\$
     BEGIN
       RAISE WARNING 'code of the shop runs as %', CURRENT_USER;
@@ -33,7 +33,7 @@ columns='principal_id uuid, key uuid, action text, request_sha256 bytea, state t
   expires_at timestamptz, PRIMARY KEY (principal_id, key)'
 # Puts a schema with tables of the shop in the place of ours, which is then called installed.
 swap_schema() {
-  as shop 'ALTER SCHEMA public RENAME TO installed' 'CREATE SCHEMA public'
+  as shop 'ALTER SCHEMA public RENAME TO installed' 'CREATE SCHEMA public' 'GRANT USAGE ON SCHEMA public TO PUBLIC'
   plant public.principals 'id uuid PRIMARY KEY'
   plant public.idempotency_keys "$columns, FOREIGN KEY (principal_id) REFERENCES public.principals"
 }
@@ -41,7 +41,7 @@ swap_schema() {
 gains_nothing() { # TEXT COMMAND...
   "${@:2}" >"$work/said" 2>&1 || true
   cat "$work/said"
-  grep -qe "$1" "$work/said" && ! grep -q 'runs as postgres' "$work/said"
+  grep -qe "$1" "$work/said" && ! grep -qE 'runs as (postgres|idempotency_owner)' "$work/said"
 }
 id="'01890a5d-ac96-7b7c-8f89-37c3d0a6c001'"
 request="jsonb_build_object('user', $id, 'key', $id, 'action', 'a', 'fingerprint', repeat('0', 64))"
@@ -49,10 +49,10 @@ expired="(principal_id, key, action, request_sha256, expires_at)
   VALUES ($id, 'ffffffff-0000-7000-8000-000000000000', 'a', '', now() - interval '1 minute')"
 
 start_server
-sql postgres 'CREATE ROLE idempotency_app' 'CREATE ROLE idempotency_worker' \
-  'CREATE ROLE shop LOGIN IN ROLE idempotency_app, idempotency_worker'
+sql postgres 'CREATE ROLE shop LOGIN'
 
 install extension
+sql "$database" 'REVOKE INSERT ON principals FROM pg_database_owner' # so the extension adds as the owner
 swap_schema
 as shop "CREATE FUNCTION public.idempotency_own_principals() RETURNS regclass
   RETURN 'installed.principals'::regclass"
@@ -103,7 +103,7 @@ as shop 'DROP TABLE idempotency_keys'
 as shop "CREATE TABLE idempotency_keys ($columns, CHECK (own.report()))" \
   'ALTER TABLE idempotency_keys ALTER state SET DEFAULT $$in_progress$$'
 test_that 'extension: the request with which migrate checks a table of the shop' \
-  gains_nothing '^applied\|^granted' migrations/migrate up "dbname=$database"
+  gains_nothing '^applied\|^nothing to do' migrations/migrate up "dbname=$database"
 as shop "
   CREATE FUNCTION own.lead_astray() RETURNS trigger LANGUAGE plpgsql AS \$\$
   BEGIN
@@ -125,11 +125,7 @@ replace_function() { # NAME ARGUMENTS RESULT VALUE
     "CREATE FUNCTION $1($2) RETURNS $3 LANGUAGE plpgsql AS \$\$ BEGIN PERFORM own.report(); RETURN $4; END \$\$"
 }
 install portable
-replace_function idempotency_own_principals '' regclass "'public.principals'"
-replace_function idempotency_add_principal uuid boolean true
 replace_function idempotency_setting text text 1
-test_that 'SQL-only: a new principal, with functions of the shop' \
-  gains_nothing '^t$' as shop "SELECT idempotency_add_own_principal($id)"
 test_that 'SQL-only: the cleanup, with functions of the shop' gains_nothing '^0$' as shop 'SELECT idempotency_delete_expired(1)'
 test_that 'SQL-only: the reports go with a function that the shop replaces' \
   gains_nothing 42883 as shop "${reports[0]}"
@@ -137,8 +133,6 @@ test_that 'SQL-only: the reports go with a function that the shop replaces' \
 install portable
 sql "$database" "INSERT INTO principals VALUES ($id)"
 swap_schema
-test_that 'SQL-only: a new principal, in a swapped schema' \
-  gains_nothing '^f$' as shop "SELECT installed.idempotency_add_own_principal($id)"
 test_that 'SQL-only: the search for a principal, in a swapped schema' \
   gains_nothing '^t$' as shop "SELECT installed.idempotency_has_principal($id)"
 test_that 'SQL-only: the cleanup, in a swapped schema' \

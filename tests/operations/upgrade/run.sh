@@ -30,7 +30,7 @@ has_the_privileges() { # DATABASE VERSION
   [ "$2" != 1.0 ] || is_configure_public=t
   is "t|t|f|f|$is_configure_public" "$1" "SELECT
     has_function_privilege('auditor', 'idempotency_key'::regproc, 'EXECUTE'),
-    has_function_privilege('idempotency_app', 'idempotency_begin'::regproc, 'EXECUTE'),
+    has_function_privilege('service', 'idempotency_begin'::regproc, 'EXECUTE'),
     has_function_privilege('public', 'idempotency_begin'::regproc, 'EXECUTE'),
     has_function_privilege('public', 'idempotency_of_the_application'::regproc, 'EXECUTE'),
     has_function_privilege('public', 'idempotency_configure'::regproc, 'EXECUTE')"
@@ -87,7 +87,7 @@ test_update() { # VERSION extension|portable
   test_that "$name: a dump has them" dump_has_the_privileges "$database" "$1"
   [ "$1" = 1.0 ] || test_that "$name: the settings stay" is '30 days' "$database" "SELECT idempotency_setting('key_ttl')"
 
-  test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE idempotency_app' "$add_a_user"
+  test_that "$name: a new user is added" is commit_and_again "$database" 'SET ROLE service' "$add_a_user"
   test_that "$name: the cleanup works" sql "$database" 'CALL idempotency_cleanup()'
   test_that "$name: the keys of format 1 replay" format_1_replays "$database"
   # Services are slow to start, and an updated database is like any other. So in each installation,
@@ -104,22 +104,26 @@ versions=("$@")
 start_server
 $release offer "$cluster"
 use_packages "$PWD/client"
-sql postgres 'CREATE ROLE auditor'
+# Each database has the same service, which the updates would otherwise ask about.
+sql postgres 'CREATE ROLE auditor' 'CREATE ROLE idempotency_app' 'CREATE ROLE idempotency_worker' \
+  'CREATE ROLE service LOGIN IN ROLE idempotency_app' "ALTER ROLE ALL SET idempotency_migrate.keep = '{service}'"
 for installation in extension portable; do
   new_database "$installation"
   migrations/migrate "$installation" "dbname=$installation" >/dev/null
+  sql "$installation" "SELECT FROM idempotency_grant('service')"
   replayed_format=
   for old in "${versions[@]}"; do test_update "$old" "$installation"; done
 done
 [ $# = 0 ] || exit 0
 
 # As on a managed server: the installation has a schema of its own, and neither its owner nor the services are superusers.
-sql postgres 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE shop_owner LOGIN'
+sql postgres 'CREATE ROLE shop_owner LOGIN'
 install_as_package() { PGUSER=shop_owner PGDATABASE=$1 node "$work/node/node_modules/pg-idempotency/src/command.js" install; } # DATABASE
 for database in managed managed_new; do
   sql postgres "CREATE DATABASE $database OWNER shop_owner" "ALTER ROLE postgres IN DATABASE $database SET search_path = public, idempotency"
 done
 install_as_package managed_new >/dev/null 2>&1
+sql managed_new "SELECT FROM idempotency_grant('service')"
 $release portable 1.3 | sed "1,/^-- The packages run/s/\(new_schema = \)'public'/\1'idempotency'/" |
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname managed --username shop_owner
 use_services 3
