@@ -139,6 +139,8 @@ paste_sentence() { # PLACE CODE
     *migrations/citus* | *keyed.claim*) echo "# not run: $2" ;;
     # The tests of the set-up follow the security notice, on an installation in public.
     *cron.unschedule\(jobid* | 'CALL public.'*) echo "# not run: $2" ;;
+    # The tests of the set-up schedule the job by hand, and thereby create its role.
+    *"idempotency_grant('shop_cleaner'"*) echo "# not run: $2" ;;
     # The page explains these two names.
     *'(principal::text, '*)
       test_that "$1: $2" statement_works "$2 FROM gen_random_uuid() AS principal, CAST('01890a5d-ac96-7b7c-8f89-37c3d0a6c001' AS text) AS key"
