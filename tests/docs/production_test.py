@@ -161,6 +161,17 @@ def test_service_has_no_access_until_it_is_granted(bare_shop: Shop) -> None:
     assert is_usable(bare_shop)
 
 
+def test_update_keeps_access(shop: Shop) -> None:
+    shop.shell("shop_owner", code("sql-only-check"))
+    assert keys(shop) == 0
+
+
+def test_on_call_gets_the_reports_from_its_grant(shop: Shop) -> None:
+    shop.sql("shop_owner", "REVOKE ALL ON FUNCTION idempotency.idempotency_open_cases FROM on_call")
+    shop.sql("shop_owner", code("production-on-call-grant"))
+    assert shop.sql("on_call", code("production-open-cases"))[0][0] == 0
+
+
 def test_missing_grant_alerts_and_names_its_remedy(shop: Shop, start: Start) -> None:
     shop.sql("admin", "REVOKE ALL ON idempotency.idempotency_keys FROM shop_app")
     service = start()

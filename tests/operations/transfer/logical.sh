@@ -72,7 +72,7 @@ add_key '7 days' '1 day'
 sql "$publisher dbname=parted" "SET idempotency.partition_interval = '7 days'" 'CALL idempotency_cleanup()'
 test_that 'partitioned: a key that came before its partition stays' keys_are_the_same
 sql "$publisher dbname=parted" 'DROP TABLE idempotency_keys_first' \
-  "CREATE TABLE past PARTITION OF idempotency_keys FOR VALUES FROM (MINVALUE) TO ($(key_at '-1 day'))"
+  "CREATE TABLE past PARTITION OF idempotency_keys FOR VALUES FROM (MINVALUE) TO ($(key_at '-1 day'))" 'SELECT FROM idempotency_install()'
 add_key '-2 days' '-1 hour'
 sql "$publisher dbname=parted" 'CALL idempotency_cleanup()' \
   "SELECT FROM idempotency_save_final('$principal', $(key_at '-2 days'), 'x', sha256('x'), 404)"
