@@ -125,6 +125,7 @@ def test_each_command_of_the_page_is_in_a_test() -> None:
     files = [*ROOT.glob("tests/docs/*.py"), *ROOT.glob("tests/operations/setup/*.py")]
     tests = "".join(file.read_text() for file in files)
     used = re.findall(r'\b(?:code|example|typed)\("([^"]+)"\)', tests)
+    used += re.findall(r"run_example ([\w-]+)", (ROOT / "tests/docs/packages.sh").read_text())
     used += [setting for _, setting in manual.rows("shutdown-settings")]
     used += failover_settings()
     commands = [
