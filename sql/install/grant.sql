@@ -7,8 +7,9 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- What is restricted has to be granted by name, because the role may hold it only through a
-  -- group that it will leave. A hardened database also denies the other routines to PUBLIC.
+  -- What is restricted is granted by name, because the role may hold it only through a group that
+  -- it will leave. So is a schema of our own, which an operator may close to PUBLIC later. A
+  -- hardened database also denies the other routines to PUBLIC.
   RETURN QUERY EXECUTE format($query$
     WITH on_table (purpose, relation, privileges) AS (
       VALUES
@@ -18,7 +19,10 @@ BEGIN
         ('worker', to_regclass($1 || '.idempotency_waiting'), '{SELECT}')
     )
     SELECT format('USAGE ON SCHEMA %%s', $1)
-    WHERE NOT has_schema_privilege($2, $1, 'USAGE')
+    FROM pg_namespace
+    WHERE oid = $1 AND (NOT has_schema_privilege($2, $1, 'USAGE')
+      OR nspname <> 'public' AND pg_has_role(nspowner, 'USAGE') AND $2 NOT IN (
+        SELECT grantee FROM aclexplode(coalesce(nspacl, acldefault('n', nspowner)))))
     UNION ALL
     SELECT format('%%s ON TABLE %%s', privilege, relation)
     FROM on_table

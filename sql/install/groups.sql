@@ -221,9 +221,9 @@ BEGIN
 
   FOR held IN SELECT key AS old_group, value AS members FROM jsonb_each_text(heirs) LOOP
     -- The group keeps its USAGE, because the application may have objects in our schema.
-    IF NOT has_schema_privilege('public', home, 'USAGE')
-      AND has_schema_privilege(held.old_group, home, 'USAGE')
-      AND has_schema_privilege(home, 'USAGE WITH GRANT OPTION')
+    IF has_schema_privilege(home, 'USAGE WITH GRANT OPTION') AND EXISTS (
+      SELECT FROM pg_namespace, aclexplode(nspacl)
+      WHERE oid = home AND grantee = held.old_group::regrole AND privilege_type = 'USAGE')
     THEN
       EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', home, held.members);
     END IF;

@@ -145,9 +145,10 @@ BEGIN
   -- The cleanup creates the partitions, and the reports call our other routines.
   FOR missing IN EXECUTE format($query$
     SELECT format('%%s ON SCHEMA %%s', privilege, $1)
-    FROM unnest('{USAGE, CREATE}'::text[]) AS privilege
-    WHERE (privilege = 'USAGE' OR $3) AND NOT has_schema_privilege($2, $1, privilege)
-    AND has_schema_privilege($1, privilege || ' WITH GRANT OPTION')
+    FROM pg_namespace, unnest('{USAGE, CREATE}'::text[]) AS privilege
+    WHERE oid = $1 AND (privilege = 'USAGE' OR $3) AND pg_has_role(nspowner, 'USAGE')
+    AND NOT pg_has_role($2, nspowner, 'USAGE') AND NOT EXISTS (
+      SELECT FROM aclexplode(nspacl) WHERE grantee = $2 AND privilege_type = privilege)
     UNION ALL
     SELECT format('EXECUTE ON ROUTINE %%s', routine)
     FROM %s.idempotency_install_routines($1)

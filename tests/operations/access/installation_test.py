@@ -121,6 +121,15 @@ def test_grant_serves_a_database_that_denies_everything_to_public(
     assert shop.may(shop.app, "SELECT idempotency_lookup('ann', gen_random_uuid()::text)")
 
 
+@both_installations
+def test_schema_can_be_closed_to_public_later(server: Server, installation: str) -> None:
+    shop = server.shop()
+    shop.migrate(installation, "--schema=idempotency")
+    shop.grant(shop.app)
+    shop.sql("REVOKE ALL ON SCHEMA idempotency FROM PUBLIC")
+    assert shop.serves(shop.app) and shop.may(shop.owner, "CALL idempotency_cleanup()")
+
+
 @pytest.mark.parametrize(
     "arguments, sqlstate",
     [

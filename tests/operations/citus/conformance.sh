@@ -10,7 +10,7 @@ start_citus
 new_citus_database test
 distribute_keys dbname=test >/dev/null
 # With a deferred trigger on principals, the role adds users itself. Citus wants UPDATE for that too.
-sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'GRANT INSERT, UPDATE ON principals TO service'
+sql test 'CREATE ROLE service LOGIN' "SELECT FROM idempotency_grant('service')" 'GRANT INSERT, UPDATE ON principals TO service'
 
 # Four tests put triggers on our tables. Citus runs those on the shards.
 for node in coordinator worker1 worker2; do

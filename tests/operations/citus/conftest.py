@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import manual
 import psycopg
 import pytest
 
@@ -48,7 +47,6 @@ class Database:
                 server.execute(f"CREATE ROLE {name} LOGIN CREATEROLE")
                 server.execute(f"CREATE DATABASE {name} OWNER {name}")
                 server.execute(f"REVOKE CONNECT ON DATABASE {name} FROM PUBLIC")
-            self.sql(manual.example("notice-schema"), port)
 
     def drop(self) -> None:
         for port in COORDINATOR, *WORKERS:

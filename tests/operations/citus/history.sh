@@ -9,7 +9,7 @@ principal=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa # as in tests/histories/handlers.
 new_shop() { # DATABASE COLUMN: with orders that are distributed by this column
   new_citus_database "$1"
   distribute_keys "dbname=$1" >/dev/null
-  sql "$1" 'GRANT idempotency_app TO service' "INSERT INTO principals VALUES ('$principal')" \
+  sql "$1" "SELECT FROM idempotency_grant('service')" "INSERT INTO principals VALUES ('$principal')" \
     'CREATE TABLE orders (id uuid DEFAULT gen_random_uuid(), principal_id uuid, sku text, quantity integer)' \
     'GRANT ALL ON orders TO service' "SELECT create_distributed_table('orders', '$2')" >/dev/null
 }

@@ -25,7 +25,7 @@ psql --no-psqlrc --quiet --dbname test --file "$protocol/setup.sql"
 sql test 'DROP TRIGGER conformance_delete_principal ON principals' # a reference table can have none
 distribute_keys dbname=test >/dev/null
 # Citus connects to the workers as the current role, so clerk needs LOGIN.
-sql test 'CREATE ROLE service LOGIN IN ROLE idempotency_app' 'CREATE ROLE clerk LOGIN ROLE service' \
+sql test 'CREATE ROLE service LOGIN' "SELECT FROM idempotency_grant('service')" 'CREATE ROLE clerk LOGIN ROLE service' \
   'REVOKE USAGE ON SCHEMA public FROM PUBLIC' 'GRANT USAGE ON SCHEMA public TO service' \
   "SELECT create_distributed_table('conformance.effects', 'name')" \
   'CREATE TABLE conformance.orders (principal_id uuid)' 'GRANT ALL ON conformance.orders TO PUBLIC' \

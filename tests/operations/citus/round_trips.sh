@@ -7,7 +7,7 @@
 start_citus
 new_citus_database shop
 distribute_keys dbname=shop >/dev/null
-sql shop 'CREATE ROLE service LOGIN IN ROLE idempotency_app' \
+sql shop 'CREATE ROLE service LOGIN' "SELECT FROM idempotency_grant('service')" \
   'ALTER ROLE service SET citus.log_remote_commands = on' 'ALTER ROLE service SET log_min_messages = notice' \
   "SELECT idempotency_configure('key_format', 'text')" \
   'CREATE TABLE orders (owner uuid, id uuid DEFAULT gen_random_uuid())' 'GRANT ALL ON orders TO service' \

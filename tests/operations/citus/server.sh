@@ -9,7 +9,7 @@ sql "$database" "INSERT INTO principals VALUES ('$who')" \
   'CREATE TABLE visits (owner uuid, n integer)' \
   "SELECT create_distributed_table('visits', 'owner', colocate_with => 'idempotency_keys')" \
   "INSERT INTO visits VALUES ('$who', 0)" \
-  'CREATE ROLE shop LOGIN IN ROLE idempotency_app' 'GRANT ALL ON visits TO shop' >/dev/null
+  'CREATE ROLE shop LOGIN' "SELECT FROM idempotency_grant('shop')" 'GRANT ALL ON visits TO shop' >/dev/null
 shop="dbname=$database user=shop" # Citus has a connection for each role
 
 new_request() { # [MEMBERS]: sets $request
@@ -73,9 +73,9 @@ joins_through() { # NODE [ROLE]
 }
 test_that 'a new user is added' joins_through coordinator
 test_that 'a new user is added through a worker' joins_through worker1
-sql "$database" 'CREATE ROLE inserter LOGIN IN ROLE idempotency_app' 'GRANT INSERT ON principals TO inserter'
-test_that 'a role with INSERT on principals adds one too' joins_through coordinator inserter
-test_that 'a concurrent request may have been faster' is t "$database" 'SET ROLE inserter' "SELECT idempotency_add_principal('$who')"
+sql "$database" 'CREATE ROLE lesser LOGIN' "SELECT FROM idempotency_grant('lesser')" 'REVOKE INSERT ON principals FROM lesser'
+test_that 'a role without INSERT on principals adds one too' joins_through coordinator lesser
+test_that 'a concurrent request may have been faster' is t "$database" 'SET ROLE shop' "SELECT idempotency_add_principal('$who')"
 
 undone='{"status": 422, "undone": true}'
 new_request

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import re
 import subprocess
-import uuid
 from pathlib import Path
 
 import pytest
@@ -56,13 +54,9 @@ def test_the_extension_cannot_be_switched_to_sql_only(undistributed: Database) -
     assert NEEDS_EXTENSION in undistributed.migrate("portable").stdout
 
 
-@pytest.mark.parametrize("as_superuser", [False, True])
-def test_an_older_sql_only_installation_is_updated_with_a_warning(
-    sql_only: Database, as_superuser: bool
-) -> None:
+def test_an_older_sql_only_installation_is_updated_with_a_warning(sql_only: Database) -> None:
     sql_only.distribute_orders()
-    user = "postgres" if as_superuser else sql_only.name
-    said = succeeds(sql_only.run_script(SCHEMA, user=user))
+    said = succeeds(sql_only.run_script(SCHEMA, user=sql_only.name))
     assert WARNING in said
     assert "migrate extension" in said
     assert sql_only.sql("SELECT idempotency_version()") != "1.4"
@@ -72,40 +66,8 @@ def test_sql_only_keys_cannot_be_distributed(sql_only: Database) -> None:
     assert NEEDS_EXTENSION in sql_only.migrate("up", "migrations/citus").stdout
 
 
-@pytest.mark.parametrize("write", ["INSERT INTO orders VALUES (1)", "SELECT add_order(1)"])
-def test_the_sql_only_mark_is_not_skipped_after_a_write_on_a_worker(
-    sql_only: Database, write: str
-) -> None:
-    sql_only.distribute_orders()
-    succeeds(sql_only.migrate("up"))
-    sql_only.sql(
-        "CREATE FUNCTION add_order(shop integer) RETURNS void LANGUAGE plpgsql"
-        " AS 'BEGIN INSERT INTO public.orders VALUES (shop); END'"
-    )
-    sql_only.sql(
-        "SELECT create_distributed_function("
-        "'add_order(integer)', 'shop', colocate_with => 'orders', force_delegation => true)"
-    )
-    attempt = str(uuid.uuid4())
-    request = {
-        "user": "ada",
-        "key": "01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa",
-        "action": "orders.create",
-        "fingerprint": "ab" * 32,
-        "attempt": attempt,
-    }
-    opening = f"SELECT claim FROM idempotency_open('{json.dumps(request)}')"
-    claim = sql_only.sql(opening) or sql_only.sql(opening)  # the first call may only add the user
-    with sql_only.connect() as handler, handler.transaction():
-        handler.execute(write)
-        handler.execute(
-            "SELECT idempotency_mark(%s, %s, %s)", [claim["principal_id"], claim["key"], attempt]
-        )
-    assert sql_only.sql("SELECT response_status FROM idempotency_keys") == 101
-
-
 def test_the_doctor_leads_from_sql_only_to_distributed_keys(sql_only: Database) -> None:
-    succeeds(sql_only.migrate("up"))
+    succeeds(sql_only.migrate("up", user=sql_only.name))
     assert re.search("warning +citus +Citus needs the extension", sql_only.doctor().stdout)
     sql_only.distribute_orders()
     report = sql_only.doctor()

@@ -65,10 +65,11 @@ def example(label: str) -> str:
     return text.replace("idempotency.", "public.")
 
 
-def session_of(database: Database, role: str) -> Session:
-    """Logs in as a new member of the role."""
+def service_session(database: Database) -> Session:
+    """Logs in as a new service."""
     name = f"{database.name}_member"
-    database.sql(f"CREATE ROLE {name} LOGIN IN ROLE {role}")
+    database.sql(f"CREATE ROLE {name} LOGIN")
+    database.sql(f"SELECT idempotency_grant('{name}')")
     database.sql(f"GRANT CONNECT ON DATABASE {database.name} TO {name}")
     return database.connect(user=name)
 
@@ -120,7 +121,7 @@ def test_retries_replay_what_the_application_role_has_resolved(
     distributed: Database, session: Session
 ) -> None:
     resolve = """SELECT idempotency_resolve(%s, %s, 201, '"paid"')"""
-    with session_of(distributed, "idempotency_app") as operator:
+    with service_session(distributed) as operator:
         for user in USERS:
             operator.execute(resolve, ticket(session, user))
             assert send(session, user)[:3] == ("send", 201, b'"paid"')
@@ -167,7 +168,7 @@ def test_a_repeated_release_leaves_a_newer_case_alone(
     distributed: Database, session: Session
 ) -> None:
     release = "SELECT idempotency_release_case(principal_id, key, created_at) FROM checked"
-    with session_of(distributed, "idempotency_app") as operator:
+    with service_session(distributed) as operator:
         operator.execute(SAVE_CASES)
         assert set(operator.execute(release)) == {(True,)}
         write_and_end(session, USERS[0], 500)
@@ -178,7 +179,7 @@ def test_a_repeated_release_leaves_a_newer_case_alone(
 def test_only_reopening_changes_a_resolved_case(distributed: Database, session: Session) -> None:
     resolve = "SELECT idempotency_resolve_case(principal_id, key, created_at, 201, %s) FROM checked"
     reopen = "SELECT idempotency_reopen_case(principal_id, key, created_at) FROM checked"
-    with session_of(distributed, "idempotency_app") as operator:
+    with service_session(distributed) as operator:
         operator.execute(SAVE_CASES)
         assert set(operator.execute(resolve, ["17"])) == {(True,)}
         assert set(operator.execute(resolve, ["18"])) == {(False,)}
@@ -189,7 +190,7 @@ def test_only_reopening_changes_a_resolved_case(distributed: Database, session: 
 
 
 def test_prolonged_cases_outlive_the_cleanup(distributed: Database, session: Session) -> None:
-    with session_of(distributed, "idempotency_app") as operator:
+    with service_session(distributed) as operator:
         assert row(operator, "SELECT idempotency_prolong_cases('60 days')") == (len(USERS),)
     let_pass(session, "59 days")
     session.execute("CALL idempotency_cleanup()")
@@ -215,7 +216,7 @@ def test_the_guide_settles_cases_by_distributed_payments(
     session.execute("CREATE TABLE payments (id serial, user_id text, request_key uuid)")
     session.execute("SELECT create_distributed_table('users', 'id')")
     session.execute("SELECT create_distributed_table('payments', 'user_id')")
-    session.execute("GRANT SELECT ON users, payments TO idempotency_app")
+    session.execute("GRANT SELECT ON users, payments TO PUBLIC")
     session.execute("UPDATE idempotency_keys SET action = 'POST /checkouts'")
     session.execute("INSERT INTO users SELECT unnest(%s::text[])", [USERS])
     paid, unpaid = USERS[:5], USERS[5:]
@@ -226,7 +227,7 @@ def test_the_guide_settles_cases_by_distributed_payments(
             [user, *ticket(session, user)],
         )
 
-    with session_of(distributed, "idempotency_app") as operator:
+    with service_session(distributed) as operator:
         operator.execute(example("incident-cases"))
         assert {user for (user,) in operator.execute("SELECT user_id FROM cases")} == set(USERS)
         settle = example("incident-settle")
@@ -240,7 +241,7 @@ def test_secrets_are_removed_on_all_workers(distributed: Database, session: Sess
     users = [f"another {user}" for user in USERS]
     for user in users:
         write_and_end(session, user, 201, b'{"access_token": "abc"}')
-    with session_of(distributed, "idempotency_app") as operator:
+    with service_session(distributed) as operator:
         assert row(operator, "SELECT idempotency_remove_secrets('refunds.create')") == (len(users),)
     assert row(session, "SELECT count(action) FROM idempotency_stored_secrets()") == (0,)
     assert {send(session, user)[0] for user in users} == {"send"}
@@ -257,6 +258,6 @@ def test_pattern_spares_a_harmless_route_on_all_workers(
         SET action = CASE WHEN response_body ? 'token' THEN 'POST /a/w9' ELSE 'POST /a/17' END
         WHERE response_status = 201"""
     )
-    with session_of(distributed, "idempotency_app") as operator:
+    with service_session(distributed) as operator:
         assert row(operator, "SELECT idempotency_remove_secrets('POST /a/*')") == (len(USERS) // 2,)
     assert row(session, "SELECT count(action) FROM idempotency_stored_secrets()") == (0,)
