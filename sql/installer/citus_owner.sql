@@ -9,12 +9,14 @@ BEGIN
   THEN
     RETURN;
   ELSIF owner IS NULL THEN
-    CREATE ROLE idempotency_owner LOGIN;
-  -- A role that has another purpose stays as it is, and idempotency_install refuses it.
-  ELSIF EXISTS (SELECT FROM pg_roles WHERE oid = owner AND NOT rolcanlogin AND NOT rolsuper)
-    AND NOT EXISTS (SELECT FROM pg_auth_members WHERE owner IN (roleid, member))
+    CREATE ROLE idempotency_owner;
+  ELSIF EXISTS (SELECT FROM pg_auth_members WHERE owner IN (roleid, member))
+    OR (SELECT rolsuper OR rolcreaterole OR rolreplication FROM pg_roles WHERE oid = owner)
   THEN
-    ALTER ROLE idempotency_owner LOGIN;
+    RETURN; -- the role has another purpose, so idempotency_install refuses it
   END IF;
+  -- The grant comes first, because it also brings a role from before Citus to the workers.
+  EXECUTE format('GRANT CONNECT ON DATABASE %I TO idempotency_owner', current_database());
+  ALTER ROLE idempotency_owner LOGIN;
 END
 $$;

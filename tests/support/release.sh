@@ -48,7 +48,7 @@ extension() { # VERSION
     git -C "$root" show "$commit:migrations/$migration.sql" |
       sed "/+goose Down/,\$d; s/^CREATE EXTENSION .*/CREATE EXTENSION pg_idempotency VERSION '$1';/"
   done
-  [ "$1" = 1.0 ] || echo 'SELECT idempotency_install();'
+  [[ $1 == 1.[02] ]] || echo 'SELECT idempotency_install();'
 }
 
 # 1.11 has the scripts of all versions up to itself. They stay on a user's server too, because

@@ -65,11 +65,12 @@ def example(label: str) -> str:
     return text.replace("idempotency.", "public.")
 
 
-def service_session(database: Database) -> Session:
-    """Logs in as a new service."""
+def session_of(database: Database, kind: str) -> Session:
+    """Logs in as a new service, or as a new member of pg_monitor."""
     name = f"{database.name}_member"
     database.sql(f"CREATE ROLE {name} LOGIN")
-    database.sql(f"SELECT idempotency_grant('{name}')")
+    is_service = kind == "service"
+    database.sql(f"SELECT idempotency_grant('{name}')" if is_service else f"GRANT {kind} TO {name}")
     database.sql(f"GRANT CONNECT ON DATABASE {database.name} TO {name}")
     return database.connect(user=name)
 
@@ -121,7 +122,7 @@ def test_retries_replay_what_the_application_role_has_resolved(
     distributed: Database, session: Session
 ) -> None:
     resolve = """SELECT idempotency_resolve(%s, %s, 201, '"paid"')"""
-    with service_session(distributed) as operator:
+    with session_of(distributed, "service") as operator:
         for user in USERS:
             operator.execute(resolve, ticket(session, user))
             assert send(session, user)[:3] == ("send", 201, b'"paid"')
@@ -168,7 +169,7 @@ def test_a_repeated_release_leaves_a_newer_case_alone(
     distributed: Database, session: Session
 ) -> None:
     release = "SELECT idempotency_release_case(principal_id, key, created_at) FROM checked"
-    with service_session(distributed) as operator:
+    with session_of(distributed, "service") as operator:
         operator.execute(SAVE_CASES)
         assert set(operator.execute(release)) == {(True,)}
         write_and_end(session, USERS[0], 500)
@@ -179,7 +180,7 @@ def test_a_repeated_release_leaves_a_newer_case_alone(
 def test_only_reopening_changes_a_resolved_case(distributed: Database, session: Session) -> None:
     resolve = "SELECT idempotency_resolve_case(principal_id, key, created_at, 201, %s) FROM checked"
     reopen = "SELECT idempotency_reopen_case(principal_id, key, created_at) FROM checked"
-    with service_session(distributed) as operator:
+    with session_of(distributed, "service") as operator:
         operator.execute(SAVE_CASES)
         assert set(operator.execute(resolve, ["17"])) == {(True,)}
         assert set(operator.execute(resolve, ["18"])) == {(False,)}
@@ -190,7 +191,7 @@ def test_only_reopening_changes_a_resolved_case(distributed: Database, session: 
 
 
 def test_prolonged_cases_outlive_the_cleanup(distributed: Database, session: Session) -> None:
-    with service_session(distributed) as operator:
+    with session_of(distributed, "service") as operator:
         assert row(operator, "SELECT idempotency_prolong_cases('60 days')") == (len(USERS),)
     let_pass(session, "59 days")
     session.execute("CALL idempotency_cleanup()")
@@ -227,7 +228,7 @@ def test_the_guide_settles_cases_by_distributed_payments(
             [user, *ticket(session, user)],
         )
 
-    with service_session(distributed) as operator:
+    with session_of(distributed, "service") as operator:
         operator.execute(example("incident-cases"))
         assert {user for (user,) in operator.execute("SELECT user_id FROM cases")} == set(USERS)
         settle = example("incident-settle")
@@ -241,7 +242,7 @@ def test_secrets_are_removed_on_all_workers(distributed: Database, session: Sess
     users = [f"another {user}" for user in USERS]
     for user in users:
         write_and_end(session, user, 201, b'{"access_token": "abc"}')
-    with service_session(distributed) as operator:
+    with session_of(distributed, "service") as operator:
         assert row(operator, "SELECT idempotency_remove_secrets('refunds.create')") == (len(users),)
     assert row(session, "SELECT count(action) FROM idempotency_stored_secrets()") == (0,)
     assert {send(session, user)[0] for user in users} == {"send"}
@@ -258,6 +259,6 @@ def test_pattern_spares_a_harmless_route_on_all_workers(
         SET action = CASE WHEN response_body ? 'token' THEN 'POST /a/w9' ELSE 'POST /a/17' END
         WHERE response_status = 201"""
     )
-    with service_session(distributed) as operator:
+    with session_of(distributed, "service") as operator:
         assert row(operator, "SELECT idempotency_remove_secrets('POST /a/*')") == (len(USERS) // 2,)
     assert row(session, "SELECT count(action) FROM idempotency_stored_secrets()") == (0,)
