@@ -549,8 +549,9 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-  -- What is restricted has to be granted by name, because the role may hold it only through a
-  -- group that it will leave. A hardened database also denies the other routines to PUBLIC.
+  -- What is restricted is granted by name, because the role may hold it only through a group that
+  -- it will leave. So is a schema of our own, which an operator may close to PUBLIC later. A
+  -- hardened database also denies the other routines to PUBLIC.
   RETURN QUERY EXECUTE format($query$
     WITH on_table (purpose, relation, privileges) AS (
       VALUES
@@ -560,7 +561,10 @@ BEGIN
         ('worker', to_regclass($1 || '.idempotency_waiting'), '{SELECT}')
     )
     SELECT format('USAGE ON SCHEMA %%s', $1)
-    WHERE NOT has_schema_privilege($2, $1, 'USAGE')
+    FROM pg_namespace
+    WHERE oid = $1 AND (NOT has_schema_privilege($2, $1, 'USAGE')
+      OR nspname <> 'public' AND pg_has_role(nspowner, 'USAGE') AND $2 NOT IN (
+        SELECT grantee FROM aclexplode(coalesce(nspacl, acldefault('n', nspowner)))))
     UNION ALL
     SELECT format('%%s ON TABLE %%s', privilege, relation)
     FROM on_table
@@ -615,6 +619,8 @@ BEGIN
     RAISE insufficient_privilege USING MESSAGE = 'you may not give access to the keys',
       DETAIL = format('Their table belongs to the role %s.', owner),
       HINT = 'Run this as the role that has installed pg_idempotency, or as a superuser.';
+  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+    SET LOCAL citus.multi_shard_modify_mode = 'sequential'; -- as in idempotency_install
   END IF;
 
   FOR missing IN EXECUTE list_missing USING home, role, purpose LOOP
@@ -773,7 +779,7 @@ BEGIN
       MESSAGE = format('the role idempotency_owner cannot log in at %s', faults),
       DETAIL = 'Citus connects to its nodes as the owner of a table.',
       HINT = 'Let the nodes admit that role from each other, as they do the role of your service. '
-        'Then run this again.';
+        'Then run pg_idempotency setup or migrations/migrate up, which also grant it CONNECT.';
   END IF;
 END
 $$;
@@ -850,9 +856,10 @@ BEGIN
   -- The cleanup creates the partitions, and the reports call our other routines.
   FOR missing IN EXECUTE format($query$
     SELECT format('%%s ON SCHEMA %%s', privilege, $1)
-    FROM unnest('{USAGE, CREATE}'::text[]) AS privilege
-    WHERE (privilege = 'USAGE' OR $3) AND NOT has_schema_privilege($2, $1, privilege)
-    AND has_schema_privilege($1, privilege || ' WITH GRANT OPTION')
+    FROM pg_namespace, unnest('{USAGE, CREATE}'::text[]) AS privilege
+    WHERE oid = $1 AND (privilege = 'USAGE' OR $3) AND pg_has_role(nspowner, 'USAGE')
+    AND NOT pg_has_role($2, nspowner, 'USAGE') AND NOT EXISTS (
+      SELECT FROM aclexplode(nspacl) WHERE grantee = $2 AND privilege_type = privilege)
     UNION ALL
     SELECT format('EXECUTE ON ROUTINE %%s', routine)
     FROM %s.idempotency_install_routines($1)
@@ -1090,9 +1097,9 @@ BEGIN
 
   FOR held IN SELECT key AS old_group, value AS members FROM jsonb_each_text(heirs) LOOP
     -- The group keeps its USAGE, because the application may have objects in our schema.
-    IF NOT has_schema_privilege('public', home, 'USAGE')
-      AND has_schema_privilege(held.old_group, home, 'USAGE')
-      AND has_schema_privilege(home, 'USAGE WITH GRANT OPTION')
+    IF has_schema_privilege(home, 'USAGE WITH GRANT OPTION') AND EXISTS (
+      SELECT FROM pg_namespace, aclexplode(nspacl)
+      WHERE oid = home AND grantee = held.old_group::regrole AND privilege_type = 'USAGE')
     THEN
       EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', home, held.members);
     END IF;

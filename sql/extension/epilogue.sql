@@ -25,7 +25,7 @@ BEGIN
   EXECUTE outside USING format(
     'SELECT %1$s.idempotency_install_new_routines(%1$L::regnamespace, %2$L::name[])', home, known);
   IF known <> '{}' THEN
-    SET LOCAL client_min_messages = notice; -- PostgreSQL turns notices off for a script
+    SET LOCAL client_min_messages = DEFAULT; -- PostgreSQL turns notices off for a script
     EXECUTE outside USING format($do$
       DO $install$
       DECLARE

@@ -77,6 +77,8 @@ BEGIN
     RAISE insufficient_privilege USING MESSAGE = 'you may not give access to the keys',
       DETAIL = format('Their table belongs to the role %s.', owner),
       HINT = 'Run this as the role that has installed pg_idempotency, or as a superuser.';
+  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+    SET LOCAL citus.multi_shard_modify_mode = 'sequential'; -- as in idempotency_install
   END IF;
 
   FOR missing IN EXECUTE list_missing USING home, role, purpose LOOP

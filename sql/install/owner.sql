@@ -68,7 +68,7 @@ BEGIN
       MESSAGE = format('the role idempotency_owner cannot log in at %s', faults),
       DETAIL = 'Citus connects to its nodes as the owner of a table.',
       HINT = 'Let the nodes admit that role from each other, as they do the role of your service. '
-        'Then run this again.';
+        'Then run pg_idempotency setup or migrations/migrate up, which also grant it CONNECT.';
   END IF;
 END
 $$;

@@ -26,8 +26,7 @@ def serves(database: Database, role: str, port: int = COORDINATOR) -> bool:
 def new_member(database: Database) -> str:
     role = f"app_{uuid.uuid4().hex[:12]}"
     database.sql(f"CREATE ROLE {role} LOGIN IN ROLE idempotency_app")
-    for port in COORDINATOR, *WORKERS:
-        database.sql(f"GRANT CONNECT ON DATABASE {database.name} TO {role}", port)
+    database.sql(f"GRANT CONNECT ON DATABASE {database.name} TO {role}")
     return role
 
 

@@ -47,6 +47,8 @@ def test_a_package_takes_the_extension_or_nothing(database: Database) -> None:
     script = f"BEGIN; {template} COMMIT;"
     psql = "psql", "--no-psqlrc", "--quiet"
     assert NEEDS_EXTENSION in run(*psql, database.conninfo(database.name), stdin=script).stdout
+    assert "migrations/migrate up" in run(*psql, database.conninfo(), stdin=script).stdout
+    succeeds(database.migrate("up"))
     assert WARNING in succeeds(run(*psql, database.conninfo(), stdin=script))
 
 

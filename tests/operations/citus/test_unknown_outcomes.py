@@ -66,7 +66,7 @@ def example(label: str) -> str:
 
 
 def session_of(database: Database, kind: str) -> Session:
-    """Logs in as a new service, or as a new member of pg_monitor."""
+    """Logs in as a new service, or as a new member of a group."""
     name = f"{database.name}_member"
     database.sql(f"CREATE ROLE {name} LOGIN")
     is_service = kind == "service"
@@ -100,8 +100,10 @@ def test_the_list_and_the_count_have_the_cases_of_all_workers(session: Session) 
 def test_support_staff_find_a_case_but_cannot_read_the_table(
     distributed: Database, session: Session
 ) -> None:
-    session.execute(f"GRANT EXECUTE ON FUNCTION idempotency_lookup TO {distributed.name}")
-    with distributed.connect(user=distributed.name) as support:
+    group = f"{distributed.name}_support"
+    session.execute(f"CREATE ROLE {group}")
+    session.execute(f"GRANT EXECUTE ON FUNCTION idempotency_lookup TO {group}")
+    with session_of(distributed, group) as support:
         assert {outcome(support, user) for user in USERS} == {"unknown"}
         assert outcome(support, "somebody else") == "not_found"
         with pytest.raises(psycopg.errors.InsufficientPrivilege):

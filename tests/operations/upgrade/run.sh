@@ -6,7 +6,12 @@
 #   run.sh [VERSION...]   starts only from these releases
 . "$(dirname "$0")/lib.sh"
 
-rows() { sql "$1" 'TABLE principals ORDER BY id' 'TABLE idempotency_keys ORDER BY principal_id, key'; } # DATABASE
+# The update takes the expiry from an open case, which operations.cases tests.
+rows() { # DATABASE
+  sql "$1" 'TABLE principals ORDER BY id' "
+    SELECT to_jsonb(k) - CASE response_status WHEN 101 THEN 'expires_at' ELSE '' END
+    FROM idempotency_keys AS k ORDER BY principal_id, key"
+}
 
 # What an application and its operator have added. 1.0 has neither settings nor idempotency_configure.
 add_dependents() { # DATABASE VERSION
