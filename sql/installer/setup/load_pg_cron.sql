@@ -2,8 +2,11 @@
 DO $$
 DECLARE
   major integer := current_setting('server_version_num')::integer / 10000;
-  -- Debian's pg_createcluster gives a cluster a name like 17/main.
-  cluster text := substring(current_setting('cluster_name') FROM '^' || major || '/([\w.-]+)$');
+  -- A cluster of Debian is called like 17/main, in the path of its file or in cluster_name.
+  cluster text := coalesce(
+    (SELECT substring(setting FROM '^/etc/postgresql/[0-9]+/([\w.-]+)/postgresql[.]conf$')
+      FROM pg_settings WHERE name = 'config_file'),
+    substring(current_setting('cluster_name') FROM '^' || major || '/([\w.-]+)$'));
   is_installed boolean := EXISTS (SELECT FROM pg_available_extensions WHERE name = 'pg_cron');
   configured pg_file_settings;
   libraries text[];
