@@ -8686,8 +8686,10 @@ BEGIN
     -- run that code. So the request runs only with privileges that the owner has anyway.
     IF pg_has_role(owner, CURRENT_USER, 'MEMBER') THEN
       EXECUTE trial;
-    ELSIF current_setting('is_superuser')::boolean THEN
-      SET LOCAL citus.enable_ddl_propagation = off;
+    -- Citus lets only one role use a table in a transaction, and the installer may have used it.
+    ELSIF current_setting('is_superuser')::boolean
+      AND to_regclass('pg_catalog.pg_dist_partition') IS NULL
+    THEN
       EXECUTE format('CREATE FUNCTION pg_temp.idempotency_trial() RETURNS void '
         'LANGUAGE plpgsql SECURITY DEFINER AS %L', format('BEGIN EXECUTE %L; END', trial));
       EXECUTE format('ALTER FUNCTION pg_temp.idempotency_trial() OWNER TO %s', owner);

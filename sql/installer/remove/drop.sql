@@ -53,9 +53,9 @@ BEGIN
       report := report || format('kept the schema idempotency: %s', SQLERRM);
     END;
   END IF;
-  -- PostgreSQL would refuse to drop our roles while they have this privilege.
+  -- PostgreSQL would refuse to drop our roles while they have privileges here.
   FOR statement IN
-    SELECT format('REVOKE USAGE ON SCHEMA %s FROM %I', home, rolname)
+    SELECT format('REVOKE ALL ON SCHEMA %s FROM %I', home, rolname)
     FROM pg_roles
     WHERE report <> '{}' AND to_regnamespace(home) IS NOT NULL
     AND current_setting('is_superuser')::boolean
