@@ -20,7 +20,7 @@ TASKS = {
     "Run an operation once": "begin complete save_final",
     "Handle an HTTP request": "open close begin_request end_request end_with_headers find_request",
     "Make keys and fingerprints": "key key_of_header fingerprint",
-    "Install and configure": "install version configure setting",
+    "Install and configure": "install grant version configure setting",
     "Clean up and monitor": "cleanup schedule_cleanup erase stats stored_secrets remove_secrets",
     "Find and settle a request": (
         "lookup open_cases unknown_outcomes prolong_cases resolve release resolve_case release_case"

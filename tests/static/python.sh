@@ -5,8 +5,9 @@
 
 package='^client/python/pg_idempotency/.*\.py$'
 # The applications in tests/conformance/apps and the tests of the package are not typed, because their frameworks are not.
-typed="$package"'|^tests/(histories|conformance/protocol|operations/(setup|access))/.*\.py$|^tests/(bench|conformance|docs)/[^/]*\.py$'
+typed="$package"'|^tests/(histories|conformance/protocol|operations/setup)/.*\.py$|^tests/(bench|conformance|docs)/[^/]*\.py$'
 typed+='|^client/examples/languages/.*\.py$|^tests/docs/languages/main\.py$'
+typed+='|^tests/operations/access/(shops|.*_test)\.py$' # mypy takes only one conftest.py
 
 # A check chooses its files itself. It prints what it finds, or fails.
 on_each() { xargs --delimiter='\n' "$@"; }

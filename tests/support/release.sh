@@ -36,6 +36,7 @@ portable() { # VERSION
       done
       git -C "$root" show "$commit:sql/portable.sql"
       [ "$1" = 1.0 ] || git -C "$root" show "$commit":sql/portable_{http,fingerprint}.sql
+      git -C "$root" show "$commit:migrations/00003_functions.sql" | sed '/^CREATE EXTENSION/d; /+goose Down/,$d'
       ;;
     *) git -C "$root" show "$commit:client/node/schema.sql" ;;
   esac

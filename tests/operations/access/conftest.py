@@ -1,4 +1,4 @@
-"""One server for all tests of this folder. Roles belong to the server, so each test drops its own."""
+"""One server for all tests here. Roles belong to the server, so each test drops its own."""
 
 from __future__ import annotations
 
