@@ -71,8 +71,8 @@ SET LOCAL idempotency_migrate.version = '2.0';
 SET LOCAL idempotency_migrate.portable = $portable$
 -- Creates our tables. They are not members of the extension, so that dumps include their rows.
 
--- Default privileges are meant for the application's tables. On ours, they would let an analyst read
--- the responses, or let another role add a trigger.
+-- Default privileges are meant for the application's tables. On ours, they would let an analyst
+-- read the responses, or let another role add a trigger.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_revoke(new_table regclass)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -199,7 +199,7 @@ BEGIN
   IF readers IS NOT NULL THEN
     RAISE WARNING 'default privileges do not let % read the stored responses', readers USING
       DETAIL = 'pg_dump fails for a role that cannot read every table.',
-      HINT = format('If one of those roles makes your backups, run: GRANT SELECT ON %s, %s TO ROLE;',
+      HINT = format('If such a role makes your backups, run: GRANT SELECT ON %s, %s TO ROLE;',
         principals, keys);
   END IF;
 END
@@ -555,7 +555,8 @@ BEGIN
   RETURN QUERY EXECUTE format($query$
     WITH on_table (purpose, relation, privileges) AS (
       VALUES
-        ('service', to_regclass($1 || '.idempotency_keys'), '{SELECT,INSERT,UPDATE,DELETE}'::text[]),
+        ('service', to_regclass($1 || '.idempotency_keys'),
+          '{SELECT, INSERT, UPDATE, DELETE}'::text[]),
         ('service', %1$s.idempotency_own_principals(), '{INSERT}'),
         ('worker', to_regclass($1 || '.idempotency_keys'), '{SELECT}'),
         ('worker', to_regclass($1 || '.idempotency_waiting'), '{SELECT}')
@@ -772,7 +773,8 @@ BEGIN
   SET LOCAL ROLE idempotency_owner;
   SELECT string_agg(nodename || ':' || nodeport, ', ') INTO faults
   FROM pg_dist_node
-  WHERE isactive AND noderole = 'primary' AND NOT citus_check_connection_to_node(nodename, nodeport);
+  WHERE isactive AND noderole = 'primary'
+  AND NOT citus_check_connection_to_node(nodename, nodeport);
   PERFORM set_config('role', own_role, true);
   IF faults IS NOT NULL THEN
     RAISE object_not_in_prerequisite_state USING
@@ -850,7 +852,8 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  keys pg_class := (SELECT c FROM pg_class AS c WHERE oid = (home || '.idempotency_keys')::regclass);
+  keys pg_class := (
+    SELECT c FROM pg_class AS c WHERE oid = (home || '.idempotency_keys')::regclass);
   missing text;
 BEGIN
   -- The cleanup creates the partitions, and the reports call our other routines.
@@ -893,8 +896,8 @@ AS $$
     SELECT DISTINCT roleid, m.member, pg_has_role(m.member, roleid, 'USAGE') AS inherits
     FROM pg_auth_members AS m
     JOIN pg_roles AS r ON r.oid = m.member AND NOT rolsuper
-    WHERE pg_has_role(m.member, roleid, 'USAGE') OR pg_has_role(m.member, roleid,
-      CASE WHEN current_setting('server_version_num')::integer < 160000 THEN 'MEMBER' ELSE 'SET' END)
+    WHERE pg_has_role(m.member, roleid, 'USAGE') OR pg_has_role(m.member, roleid, CASE
+      WHEN current_setting('server_version_num')::integer < 160000 THEN 'MEMBER' ELSE 'SET' END)
   ), direct AS (
     SELECT * FROM usable WHERE roleid = ANY (groups) AND member <> ALL (groups)
   ), below (member, role) AS (
@@ -993,7 +996,7 @@ BEGIN
   ELSIF doubtful IS NOT NULL THEN
     RAISE WARNING 'these roles have no access to the keys any more: %', left(doubtful, 500) USING
       DETAIL = 'You have not named them, and they may serve another database.',
-      HINT = format('If one of them needs access, run: SELECT %s.idempotency_grant(''ROLE'');', home);
+      HINT = format('If one needs access, run: SELECT %s.idempotency_grant(''ROLE'');', home);
   END IF;
   RETURN heirs;
 END
@@ -8163,8 +8166,9 @@ BEGIN
         'with idempotency-tools.';
   END IF;
 
-  -- An update calls the functions that it finds, and the owner of the schema can replace any of them.
-  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean THEN
+  -- An update calls the functions that it finds, and the owner of the schema can replace them.
+  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean
+  THEN
     SELECT owner INTO stranger
     FROM json_to_recordset(current_setting('idempotency_migrate.before')::json)
       AS before (oid oid, owner oid, is_ours boolean)
@@ -8419,8 +8423,8 @@ BEGIN
   END IF;
 END
 $$;
--- Creates or replaces the SQL-only installation, and gives its objects to an ordinary role that owns
--- the keys. It also creates the function idempotency_objects, which lists those objects. It
+-- Creates or replaces the SQL-only installation, and gives its objects to an ordinary role that
+-- owns the keys. It also creates the function idempotency_objects, which lists those objects. It
 -- reads two settings with the prefix "idempotency_migrate.":
 --
 --   portable   the SQL of that installation

@@ -34,11 +34,13 @@ BEGIN
     SELECT format('REVOKE %s ON %s FROM %s CASCADE',
       privilege_type, name, coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
     FROM held
-    WHERE NOT has_table_privilege(grantee, keys, privilege_type) OR grantee NOT IN (TABLE unfiltered)
+    WHERE NOT has_table_privilege(grantee, keys, privilege_type)
+    OR grantee NOT IN (TABLE unfiltered)
     UNION ALL
     SELECT format('GRANT SELECT ON %s TO %s',
       name, coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
-    FROM (TABLE wanted EXCEPT SELECT name, grantee FROM held WHERE privilege_type = 'SELECT') AS lacks
+    FROM wanted
+    WHERE (name, grantee, 'SELECT') NOT IN (TABLE held)
   LOOP
     EXECUTE statement;
   END LOOP;

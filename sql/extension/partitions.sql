@@ -106,7 +106,8 @@ BEGIN
     -- the cleanup's short lock_timeout always runs out. So we wait longer if the new partition is
     -- for the present or the next interval.
     IF starts <= moment + length THEN
-      EXECUTE format('SELECT %s.idempotency_setting(''wait_timeout''::text)', home) INTO wait_timeout;
+      EXECUTE format('SELECT %s.idempotency_setting(''wait_timeout''::text)', home)
+      INTO wait_timeout;
       PERFORM set_config('lock_timeout',
         ceil(1000 * extract(epoch FROM least('1 second', wait_timeout / 2)))::text, true);
     END IF;

@@ -13,7 +13,8 @@ BEGIN
   RETURN QUERY EXECUTE format($query$
     WITH on_table (purpose, relation, privileges) AS (
       VALUES
-        ('service', to_regclass($1 || '.idempotency_keys'), '{SELECT,INSERT,UPDATE,DELETE}'::text[]),
+        ('service', to_regclass($1 || '.idempotency_keys'),
+          '{SELECT, INSERT, UPDATE, DELETE}'::text[]),
         ('service', %1$s.idempotency_own_principals(), '{INSERT}'),
         ('worker', to_regclass($1 || '.idempotency_keys'), '{SELECT}'),
         ('worker', to_regclass($1 || '.idempotency_waiting'), '{SELECT}')

@@ -17,8 +17,8 @@ AS $$
     SELECT DISTINCT roleid, m.member, pg_has_role(m.member, roleid, 'USAGE') AS inherits
     FROM pg_auth_members AS m
     JOIN pg_roles AS r ON r.oid = m.member AND NOT rolsuper
-    WHERE pg_has_role(m.member, roleid, 'USAGE') OR pg_has_role(m.member, roleid,
-      CASE WHEN current_setting('server_version_num')::integer < 160000 THEN 'MEMBER' ELSE 'SET' END)
+    WHERE pg_has_role(m.member, roleid, 'USAGE') OR pg_has_role(m.member, roleid, CASE
+      WHEN current_setting('server_version_num')::integer < 160000 THEN 'MEMBER' ELSE 'SET' END)
   ), direct AS (
     SELECT * FROM usable WHERE roleid = ANY (groups) AND member <> ALL (groups)
   ), below (member, role) AS (
@@ -117,7 +117,7 @@ BEGIN
   ELSIF doubtful IS NOT NULL THEN
     RAISE WARNING 'these roles have no access to the keys any more: %', left(doubtful, 500) USING
       DETAIL = 'You have not named them, and they may serve another database.',
-      HINT = format('If one of them needs access, run: SELECT %s.idempotency_grant(''ROLE'');', home);
+      HINT = format('If one needs access, run: SELECT %s.idempotency_grant(''ROLE'');', home);
   END IF;
   RETURN heirs;
 END

@@ -61,7 +61,8 @@ BEGIN
   SET LOCAL ROLE idempotency_owner;
   SELECT string_agg(nodename || ':' || nodeport, ', ') INTO faults
   FROM pg_dist_node
-  WHERE isactive AND noderole = 'primary' AND NOT citus_check_connection_to_node(nodename, nodeport);
+  WHERE isactive AND noderole = 'primary'
+  AND NOT citus_check_connection_to_node(nodename, nodeport);
   PERFORM set_config('role', own_role, true);
   IF faults IS NOT NULL THEN
     RAISE object_not_in_prerequisite_state USING
@@ -139,7 +140,8 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  keys pg_class := (SELECT c FROM pg_class AS c WHERE oid = (home || '.idempotency_keys')::regclass);
+  keys pg_class := (
+    SELECT c FROM pg_class AS c WHERE oid = (home || '.idempotency_keys')::regclass);
   missing text;
 BEGIN
   -- The cleanup creates the partitions, and the reports call our other routines.

@@ -1,7 +1,7 @@
 -- Creates our tables. They are not members of the extension, so that dumps include their rows.
 
--- Default privileges are meant for the application's tables. On ours, they would let an analyst read
--- the responses, or let another role add a trigger.
+-- Default privileges are meant for the application's tables. On ours, they would let an analyst
+-- read the responses, or let another role add a trigger.
 CREATE FUNCTION @extschema@.idempotency_install_revoke(new_table regclass)
 RETURNS void
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -128,7 +128,7 @@ BEGIN
   IF readers IS NOT NULL THEN
     RAISE WARNING 'default privileges do not let % read the stored responses', readers USING
       DETAIL = 'pg_dump fails for a role that cannot read every table.',
-      HINT = format('If one of those roles makes your backups, run: GRANT SELECT ON %s, %s TO ROLE;',
+      HINT = format('If such a role makes your backups, run: GRANT SELECT ON %s, %s TO ROLE;',
         principals, keys);
   END IF;
 END

@@ -1,5 +1,5 @@
--- Creates or replaces the SQL-only installation, and gives its objects to an ordinary role that owns
--- the keys. It also creates the function idempotency_objects, which lists those objects. It
+-- Creates or replaces the SQL-only installation, and gives its objects to an ordinary role that
+-- owns the keys. It also creates the function idempotency_objects, which lists those objects. It
 -- reads two settings with the prefix "idempotency_migrate.":
 --
 --   portable   the SQL of that installation

@@ -68,8 +68,9 @@ BEGIN
         'with idempotency-tools.';
   END IF;
 
-  -- An update calls the functions that it finds, and the owner of the schema can replace any of them.
-  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean THEN
+  -- An update calls the functions that it finds, and the owner of the schema can replace them.
+  IF installed = 'portable' AND wanted = 'portable' AND current_setting('is_superuser')::boolean
+  THEN
     SELECT owner INTO stranger
     FROM json_to_recordset(current_setting('idempotency_migrate.before')::json)
       AS before (oid oid, owner oid, is_ours boolean)

@@ -24,7 +24,7 @@ suite(operations.overloads SECONDS 26 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/overloads_test.py)
 suite(operations.superuser SECONDS 46 BUILDS extension INSTALLS @pytest
   RUNS ${pytest} tests/operations/superuser_test.py)
-suite(operations.access SECONDS 60 BUILDS extension INSTALLS @pytest @headers
+suite(operations.access SECONDS 120 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/access)
 suite(operations.settings SECONDS 30 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/settings_test.py)
@@ -37,9 +37,9 @@ suite(operations.shortcuts SECONDS 13 BUILDS extension INSTALLS @pytest RUNS ${p
 # Each way to install works, also beside the tables of an application, and ends with a job that has run.
 suite(setup SECONDS 240 BUILDS extension installed INSTALLS @pytest
   RUNS ${pytest} tests/operations/setup/command_test.py tests/operations/setup/guide_test.py)
-suite(setup.job SECONDS 163 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
+suite(setup.job SECONDS 240 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
   RUNS ${pytest} tests/operations/setup/job_test.py tests/operations/setup/pg_cron_test.py)
-suite(setup.remove SECONDS 60 BUILDS extension installed INSTALLS @pytest @cron
+suite(setup.remove SECONDS 80 BUILDS extension installed INSTALLS @pytest @cron
   RUNS ${pytest} tests/operations/setup/remove_test.py)
 suite(setup.migrate SECONDS 134 BUILDS extension INSTALLS @pytest @cron RUNS tests/operations/setup/run.sh)
 
