@@ -44,6 +44,7 @@ conforms() { # COMMAND...
 # The first request tells the service that the database has no Citus.
 survives_the_arrival_of_citus() { # COMMAND...
   new_database late migrations
+  sql late "SELECT FROM idempotency_grant('service')"
   psql --no-psqlrc --quiet --dbname late --file "$protocol/setup.sql"
   start_http_server env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=service PGDATABASE=late "$@"
   test_that "$library: a service starts before Citus" "$protocol/check.py" "$url" dbname=late --service "$library" own_single_write_marks
