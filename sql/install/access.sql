@@ -1,5 +1,21 @@
 -- Who has access to our tables without a grant of the operator.
 
+CREATE FUNCTION @extschema@.idempotency_install_has_schema(home regnamespace)
+RETURNS boolean
+LANGUAGE sql STABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT home::text <> 'public' AND NOT EXISTS (
+    SELECT FROM (
+      SELECT proname FROM pg_proc WHERE pronamespace = home
+      UNION ALL
+      SELECT relname FROM pg_class WHERE relnamespace = home) AS object (name)
+    WHERE name !~ '^idempotency_' AND name NOT IN ('principals', 'principals_pkey'))
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_has_schema(regnamespace) IS
+'Internal: whether our schema holds nothing of the application.';
+
 -- The owner of the database settles cases, erases users, chooses the settings, and makes dumps.
 CREATE FUNCTION @extschema@.idempotency_install_first_grants(home regnamespace, tables regclass[])
 RETURNS void
@@ -7,21 +23,16 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  has_schema boolean;
   missing text;
 BEGIN
   -- A handler may switch to any role, which then calls idempotency_mark. But USAGE on a schema that
   -- we share would also open the functions of the application.
-  IF home::text <> 'public'
-    AND (
-      SELECT pg_get_userbyid(nspowner) = CURRENT_USER AND nspacl IS NULL
-      FROM pg_namespace
-      WHERE oid = home)
-    AND NOT EXISTS (
-      SELECT FROM (
-        SELECT proname FROM pg_proc WHERE pronamespace = home
-        UNION ALL
-        SELECT relname FROM pg_class WHERE relnamespace = home) AS object (name)
-      WHERE name !~ '^idempotency_' AND name NOT IN ('principals', 'principals_pkey'))
+  EXECUTE format('SELECT %s.idempotency_install_has_schema($1)', home) INTO has_schema USING home;
+  IF has_schema AND (
+    SELECT pg_get_userbyid(nspowner) = CURRENT_USER AND nspacl IS NULL
+    FROM pg_namespace
+    WHERE oid = home)
   THEN
     EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
   END IF;

@@ -172,12 +172,13 @@ DECLARE
     SELECT oid FROM pg_roles WHERE rolname IN ('idempotency_app', 'idempotency_worker'));
   routines oid[];
   principals regclass;
+  has_schema boolean;
   heirs jsonb;
   held record;
 BEGIN
   EXECUTE format('SELECT ARRAY(SELECT routine FROM %1$s.idempotency_install_routines($1)), '
-    '%1$s.idempotency_own_principals()', home)
-  INTO routines, principals
+    '%1$s.idempotency_own_principals(), %1$s.idempotency_install_has_schema($1)', home)
+  INTO routines, principals, has_schema
   USING home;
 
   FOR held IN
@@ -219,21 +220,26 @@ BEGIN
     RETURN;
   END IF;
 
-  FOR held IN SELECT key AS old_group, value AS members FROM jsonb_each_text(heirs) LOOP
-    -- The group keeps its USAGE, because the application may have objects in our schema.
-    IF has_schema_privilege(home, 'USAGE WITH GRANT OPTION') AND EXISTS (
-      SELECT FROM pg_namespace, aclexplode(nspacl)
-      WHERE oid = home AND grantee = held.old_group::regrole AND privilege_type = 'USAGE')
-    THEN
+  FOR held IN
+    SELECT grantee::regrole AS old_group, heirs ->> grantee::regrole::text AS members
+    FROM pg_namespace, aclexplode(nspacl)
+    WHERE oid = home AND grantee = ANY (groups) AND privilege_type = 'USAGE'
+    AND pg_has_role(nspowner, 'USAGE')
+  LOOP
+    IF held.members IS NOT NULL THEN
       EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', home, held.members);
     END IF;
-    IF held.old_group = 'idempotency_app'
-      AND has_table_privilege(principals, 'INSERT WITH GRANT OPTION')
-    THEN
-      EXECUTE format('GRANT INSERT ON %s TO %s', principals, held.members);
+    -- In a schema that we share, the group may also serve the application.
+    IF has_schema THEN
+      EXECUTE format('REVOKE USAGE ON SCHEMA %s FROM %s', home, held.old_group);
     END IF;
-    RETURN NEXT format('gave the access of %s to %s', held.old_group, left(held.members, 500));
   END LOOP;
+  IF heirs ? 'idempotency_app' AND has_table_privilege(principals, 'INSERT WITH GRANT OPTION') THEN
+    EXECUTE format('GRANT INSERT ON %s TO %s', principals, heirs ->> 'idempotency_app');
+  END IF;
+
+  RETURN QUERY
+    SELECT format('gave the access of %s to %s', key, left(value, 500)) FROM jsonb_each_text(heirs);
   RETURN NEXT 'the groups idempotency_app and idempotency_worker have no access any more';
   EXECUTE format('SELECT %s.idempotency_install_policies($1, $2, $3)', home)
   USING home, tables, heirs;

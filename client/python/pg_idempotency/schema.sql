@@ -1051,12 +1051,13 @@ DECLARE
     SELECT oid FROM pg_roles WHERE rolname IN ('idempotency_app', 'idempotency_worker'));
   routines oid[];
   principals regclass;
+  has_schema boolean;
   heirs jsonb;
   held record;
 BEGIN
   EXECUTE format('SELECT ARRAY(SELECT routine FROM %1$s.idempotency_install_routines($1)), '
-    '%1$s.idempotency_own_principals()', home)
-  INTO routines, principals
+    '%1$s.idempotency_own_principals(), %1$s.idempotency_install_has_schema($1)', home)
+  INTO routines, principals, has_schema
   USING home;
 
   FOR held IN
@@ -1098,21 +1099,26 @@ BEGIN
     RETURN;
   END IF;
 
-  FOR held IN SELECT key AS old_group, value AS members FROM jsonb_each_text(heirs) LOOP
-    -- The group keeps its USAGE, because the application may have objects in our schema.
-    IF has_schema_privilege(home, 'USAGE WITH GRANT OPTION') AND EXISTS (
-      SELECT FROM pg_namespace, aclexplode(nspacl)
-      WHERE oid = home AND grantee = held.old_group::regrole AND privilege_type = 'USAGE')
-    THEN
+  FOR held IN
+    SELECT grantee::regrole AS old_group, heirs ->> grantee::regrole::text AS members
+    FROM pg_namespace, aclexplode(nspacl)
+    WHERE oid = home AND grantee = ANY (groups) AND privilege_type = 'USAGE'
+    AND pg_has_role(nspowner, 'USAGE')
+  LOOP
+    IF held.members IS NOT NULL THEN
       EXECUTE format('GRANT USAGE ON SCHEMA %s TO %s', home, held.members);
     END IF;
-    IF held.old_group = 'idempotency_app'
-      AND has_table_privilege(principals, 'INSERT WITH GRANT OPTION')
-    THEN
-      EXECUTE format('GRANT INSERT ON %s TO %s', principals, held.members);
+    -- In a schema that we share, the group may also serve the application.
+    IF has_schema THEN
+      EXECUTE format('REVOKE USAGE ON SCHEMA %s FROM %s', home, held.old_group);
     END IF;
-    RETURN NEXT format('gave the access of %s to %s', held.old_group, left(held.members, 500));
   END LOOP;
+  IF heirs ? 'idempotency_app' AND has_table_privilege(principals, 'INSERT WITH GRANT OPTION') THEN
+    EXECUTE format('GRANT INSERT ON %s TO %s', principals, heirs ->> 'idempotency_app');
+  END IF;
+
+  RETURN QUERY
+    SELECT format('gave the access of %s to %s', key, left(value, 500)) FROM jsonb_each_text(heirs);
   RETURN NEXT 'the groups idempotency_app and idempotency_worker have no access any more';
   EXECUTE format('SELECT %s.idempotency_install_policies($1, $2, $3)', home)
   USING home, tables, heirs;
@@ -1123,6 +1129,22 @@ COMMENT ON FUNCTION @extschema@.idempotency_install_members(regnamespace, regcla
 'Internal: moves the privileges of the former groups to their members.';
 -- Who has access to our tables without a grant of the operator.
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_has_schema(home regnamespace)
+RETURNS boolean
+LANGUAGE sql STABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+  SELECT home::text <> 'public' AND NOT EXISTS (
+    SELECT FROM (
+      SELECT proname FROM pg_proc WHERE pronamespace = home
+      UNION ALL
+      SELECT relname FROM pg_class WHERE relnamespace = home) AS object (name)
+    WHERE name !~ '^idempotency_' AND name NOT IN ('principals', 'principals_pkey'))
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_has_schema(regnamespace) IS
+'Internal: whether our schema holds nothing of the application.';
+
 -- The owner of the database settles cases, erases users, chooses the settings, and makes dumps.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_first_grants(home regnamespace, tables regclass[])
 RETURNS void
@@ -1130,21 +1152,16 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
+  has_schema boolean;
   missing text;
 BEGIN
   -- A handler may switch to any role, which then calls idempotency_mark. But USAGE on a schema that
   -- we share would also open the functions of the application.
-  IF home::text <> 'public'
-    AND (
-      SELECT pg_get_userbyid(nspowner) = CURRENT_USER AND nspacl IS NULL
-      FROM pg_namespace
-      WHERE oid = home)
-    AND NOT EXISTS (
-      SELECT FROM (
-        SELECT proname FROM pg_proc WHERE pronamespace = home
-        UNION ALL
-        SELECT relname FROM pg_class WHERE relnamespace = home) AS object (name)
-      WHERE name !~ '^idempotency_' AND name NOT IN ('principals', 'principals_pkey'))
+  EXECUTE format('SELECT %s.idempotency_install_has_schema($1)', home) INTO has_schema USING home;
+  IF has_schema AND (
+    SELECT pg_get_userbyid(nspowner) = CURRENT_USER AND nspacl IS NULL
+    FROM pg_namespace
+    WHERE oid = home)
   THEN
     EXECUTE format('GRANT USAGE ON SCHEMA %s TO PUBLIC', home);
   END IF;

@@ -196,3 +196,14 @@ def test_extension_leaves_the_tables_of_an_ordinary_owner_alone(server: Server) 
         ("principals", shop.owner),
     ]
     assert shop.serves(shop.app) and shop.dumps(shop.owner)
+
+
+def test_groups_can_be_dropped_after_the_update(server: Server) -> None:
+    shop = server.shop()
+    shop.sql("CREATE SCHEMA idempotency")
+    script = run("tests/support/release.sh", "extension", "1.11").stdout
+    shop.psql(f"SET search_path = idempotency; {script}")
+    shop.sql(f"GRANT idempotency_app TO {shop.app}")
+    update(shop)
+    shop.sql("DROP ROLE idempotency_app, idempotency_worker")
+    assert shop.serves(shop.app)
