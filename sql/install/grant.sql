@@ -60,7 +60,10 @@ DECLARE
   owner regrole := (
     SELECT relowner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'));
   list_missing text := format('SELECT %s.idempotency_install_missing($1, $2, $3)', home);
+  own_keys constant text :=
+    $q$(principal_id = (NULLIF(current_setting('app.principal'::text, true), ''::text))::uuid)$q$;
   missing text;
+  policy record;
 BEGIN
   IF role IS NULL OR (purpose IN ('service', 'worker')) IS NOT TRUE THEN
     RAISE invalid_parameter_value USING MESSAGE = 'idempotency_grant needs a role and a purpose',
@@ -90,6 +93,21 @@ BEGIN
     RAISE insufficient_privilege USING MESSAGE = format('you may not grant %s', missing),
       DETAIL = 'That object has another owner than the table of keys.',
       HINT = 'Run this as a superuser, or as a member of both owners.';
+  END LOOP;
+
+  -- If the manual's policy names the services, it has to name the new one too.
+  FOR policy IN
+    SELECT polname, polrelid::regclass AS keys, array_to_string(polroles::regrole[], ', ') AS roles
+    FROM pg_policy
+    WHERE purpose = 'service' AND polrelid = to_regclass(home || '.idempotency_keys')
+    AND polname = 'own_keys' AND polpermissive AND pg_get_expr(polqual, polrelid) = own_keys
+    AND NOT EXISTS (
+      SELECT FROM unnest(polroles) AS named WHERE named = 0 OR pg_has_role(role, named, 'USAGE'))
+  LOOP
+    PERFORM set_config('idempotency_migrate.tables', ARRAY[policy.keys]::text, true);
+    EXECUTE format('SELECT %s.idempotency_install_lock()', home);
+    EXECUTE format(
+      'ALTER POLICY %I ON %s TO %s, %s', policy.polname, policy.keys, policy.roles, role);
   END LOOP;
 END
 $$;

@@ -32,14 +32,24 @@ AS $$
     UNION
     SELECT above.member, roleid FROM above JOIN usable ON usable.member = role
     WHERE roleid <> ALL (groups)
+  ), of_pg_cron AS (
+    SELECT objid FROM pg_depend WHERE refobjid = to_regnamespace('cron')
+    UNION ALL
+    SELECT oid FROM pg_namespace WHERE nspname = 'cron'
   ), trace AS (
     -- A trace is anything that one of those roles owns or was granted, in a database or on it.
-    SELECT member, bool_or(database = here) AS is_here, bool_or(database <> here) AS is_elsewhere
+    -- pg_cron has the jobs of all databases, so a privilege on its objects says nothing.
+    SELECT member,
+      bool_or(database = here AND role = member) AS is_here,
+      bool_or(database = here) AS has_relative_here,
+      bool_or(database <> here AND role = member) AS is_elsewhere,
+      bool_or(database <> here) AS has_relative_elsewhere
     FROM (TABLE below UNION TABLE above) AS family
     JOIN pg_roles AS r ON r.oid = role AND NOT rolsuper AND NOT starts_with(rolname, 'pg_')
     JOIN pg_shdepend ON refobjid = role AND (dbid <> 0 OR classid = 'pg_database'::regclass)
     CROSS JOIN coalesce(nullif(dbid, 0), objid) AS database
     CROSS JOIN given
+    WHERE NOT (dbid = here AND objid IN (TABLE of_pg_cron))
     GROUP BY member
   ), can_connect AS (
     SELECT member
@@ -54,11 +64,13 @@ AS $$
       WHERE pg_has_role(member, role, 'USAGE') AND roleid = to_regrole('idempotency_app')
       AND role NOT IN (SELECT member FROM direct))
       THEN 'inherits'
-    WHEN is_here IS NOT TRUE AND member NOT IN (TABLE can_connect) THEN 'stranger'
+    WHEN has_relative_here IS NOT TRUE AND member NOT IN (TABLE can_connect) THEN 'stranger'
     -- This member switches to the group with SET ROLE, so a grant to the member would not help.
     WHEN NOT inherits THEN 'doubtful'
     WHEN is_here THEN 'keep'
-    WHEN is_elsewhere THEN 'doubtful'
+    -- An administrator can be a member of the services of several databases.
+    WHEN has_relative_here AND NOT is_elsewhere THEN 'keep'
+    WHEN has_relative_elsewhere THEN 'doubtful'
     WHEN EXISTS (SELECT FROM pg_shdepend WHERE refobjid = ANY (groups) AND dbid NOT IN (0, here))
       THEN 'doubtful'
     ELSE 'keep'
@@ -133,19 +145,12 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The policy of the manual fits every role, so it also serves a service that is added later.
-  own_keys constant text :=
-    $q$(principal_id = (NULLIF(current_setting('app.principal'::text, true), ''::text))::uuid)$q$;
   policy record;
 BEGIN
   FOR policy IN
-    SELECT polname, polrelid::regclass AS relation, CASE
-      WHEN polpermissive AND polroles = ARRAY[to_regrole('idempotency_app')::oid]
-        AND pg_get_expr(polqual, polrelid) = own_keys THEN 'PUBLIC'
-      ELSE (
-        SELECT string_agg(coalesce(heirs ->> role::regrole::text, role::regrole::text), ', ')
-        FROM unnest(polroles) AS role)
-    END AS roles
+    SELECT polname, polrelid::regclass AS relation, (
+      SELECT string_agg(coalesce(heirs ->> role::regrole::text, role::regrole::text), ', ')
+      FROM unnest(polroles) AS role) AS roles
     FROM pg_policy
     WHERE polrelid = ANY (tables)
     AND polroles && ARRAY[to_regrole('idempotency_app'), to_regrole('idempotency_worker')]::oid[]
@@ -238,8 +243,10 @@ BEGIN
     EXECUTE format('GRANT INSERT ON %s TO %s', principals, heirs ->> 'idempotency_app');
   END IF;
 
-  RETURN QUERY
-    SELECT format('gave the access of %s to %s', key, left(value, 500)) FROM jsonb_each_text(heirs);
+  -- The operator has to check this list, and no way to update hides a message of the level INFO.
+  FOR held IN SELECT key, value FROM jsonb_each_text(heirs) LOOP
+    RAISE INFO 'gave the access of % to %', held.key, left(held.value, 500);
+  END LOOP;
   RETURN NEXT 'the groups idempotency_app and idempotency_worker have no access any more';
   EXECUTE format('SELECT %s.idempotency_install_policies($1, $2, $3)', home)
   USING home, tables, heirs;

@@ -144,7 +144,8 @@ DECLARE
     SELECT c FROM pg_class AS c WHERE oid = (home || '.idempotency_keys')::regclass);
   missing text;
 BEGIN
-  -- The cleanup creates the partitions, and the reports call our other routines.
+  -- The cleanup creates partitions as the owner, and so does Citus when it moves a shard. The
+  -- reports call our other routines.
   FOR missing IN EXECUTE format($query$
     SELECT format('%%s ON SCHEMA %%s', privilege, $1)
     FROM pg_namespace, unnest('{USAGE, CREATE}'::text[]) AS privilege
@@ -156,7 +157,8 @@ BEGIN
     FROM %s.idempotency_install_routines($1)
     WHERE NOT has_function_privilege($2, routine, 'EXECUTE') AND pg_has_role(owner, 'USAGE')
     $query$, home)
-    USING home, keys.relowner, keys.relkind = 'p'
+    USING home, keys.relowner,
+      keys.relkind = 'p' OR EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
   LOOP
     EXECUTE format('GRANT %s TO %s', missing, keys.relowner::regrole);
   END LOOP;

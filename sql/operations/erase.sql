@@ -237,6 +237,7 @@ DECLARE
   has_policies boolean := row_security_active(key_table);
   earlier_principal text := current_setting('app.principal', true);
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   IF coalesce(user_id, '') = '' OR guest IS NULL THEN
     RAISE null_value_not_allowed USING
       MESSAGE = CASE WHEN guest IS NULL THEN 'guest must not be null'

@@ -15,6 +15,7 @@ DECLARE
   held record;
   deleted bigint;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   -- We do not lock the row, because that takes the privilege UPDATE. So we delete it only if it has
   -- not changed, and look again if a late close or a prolongation came in between.
   FOR tries IN 1..3 LOOP
@@ -122,6 +123,7 @@ DECLARE
   held record;
   refusal text;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   EXECUTE format('SELECT * FROM %s.idempotency_stored_form($1, $2, $3)', home)
   INTO response
   USING status, body, headers;
@@ -249,6 +251,7 @@ DECLARE
   case_ttl interval;
   keep_until timestamptz;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   EXECUTE format('SELECT * FROM %s.idempotency_read_key($1, $2, $3, for_update => true)', home)
   INTO held
   USING home, principal_id, key;

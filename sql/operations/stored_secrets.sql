@@ -261,6 +261,7 @@ DECLARE
   remaining bigint;
   spared bigint;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   IF row_security_active(keys) THEN
     IF NOT (
       SELECT coalesce(

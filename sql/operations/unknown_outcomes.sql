@@ -179,6 +179,7 @@ DECLARE
   held record;
   cases bigint := 0;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   IF (ttl > '0') IS NOT TRUE THEN
     RAISE invalid_parameter_value USING
       MESSAGE = 'ttl must be positive',

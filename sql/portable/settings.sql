@@ -101,6 +101,7 @@ CREATE FUNCTION @extschema@.idempotency_configure(name text, value text) RETURNS
 #variable_conflict use_variable
 BEGIN
   PERFORM @extschema@.idempotency_require('name', name);
+  PERFORM @extschema@.idempotency_refuse_foreign_code('@extschema@'::regnamespace);
   DELETE FROM @extschema@.idempotency_settings AS s WHERE s.name = name;
   IF value IS NOT NULL THEN
     INSERT INTO @extschema@.idempotency_settings VALUES (name, value) ON CONFLICT ON CONSTRAINT idempotency_settings_pkey DO UPDATE SET value = excluded.value;

@@ -67,7 +67,7 @@ TEST_F(CleanupJob, DeletesExpiredInBatches) {
     insert_expired(25);
     database.value("UPDATE idempotency_keys SET expires_at = now() + interval '1 hour' WHERE key::text LIKE '%25'");
     database.value(
-        "CREATE TABLE deletions (transaction_id xid8);"
+        "CREATE TABLE deletions (transaction_id xid8); GRANT INSERT ON deletions TO idempotency_owner;"
         "CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS"
         " 'BEGIN INSERT INTO public.deletions VALUES (pg_current_xact_id()); RETURN NULL; END';"
         "CREATE TRIGGER note AFTER DELETE ON idempotency_keys FOR EACH ROW EXECUTE FUNCTION note()");

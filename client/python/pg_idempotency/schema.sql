@@ -602,7 +602,10 @@ DECLARE
   owner regrole := (
     SELECT relowner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'));
   list_missing text := format('SELECT %s.idempotency_install_missing($1, $2, $3)', home);
+  own_keys constant text :=
+    $q$(principal_id = (NULLIF(current_setting('app.principal'::text, true), ''::text))::uuid)$q$;
   missing text;
+  policy record;
 BEGIN
   IF role IS NULL OR (purpose IN ('service', 'worker')) IS NOT TRUE THEN
     RAISE invalid_parameter_value USING MESSAGE = 'idempotency_grant needs a role and a purpose',
@@ -632,6 +635,21 @@ BEGIN
     RAISE insufficient_privilege USING MESSAGE = format('you may not grant %s', missing),
       DETAIL = 'That object has another owner than the table of keys.',
       HINT = 'Run this as a superuser, or as a member of both owners.';
+  END LOOP;
+
+  -- If the manual's policy names the services, it has to name the new one too.
+  FOR policy IN
+    SELECT polname, polrelid::regclass AS keys, array_to_string(polroles::regrole[], ', ') AS roles
+    FROM pg_policy
+    WHERE purpose = 'service' AND polrelid = to_regclass(home || '.idempotency_keys')
+    AND polname = 'own_keys' AND polpermissive AND pg_get_expr(polqual, polrelid) = own_keys
+    AND NOT EXISTS (
+      SELECT FROM unnest(polroles) AS named WHERE named = 0 OR pg_has_role(role, named, 'USAGE'))
+  LOOP
+    PERFORM set_config('idempotency_migrate.tables', ARRAY[policy.keys]::text, true);
+    EXECUTE format('SELECT %s.idempotency_install_lock()', home);
+    EXECUTE format(
+      'ALTER POLICY %I ON %s TO %s, %s', policy.polname, policy.keys, policy.roles, role);
   END LOOP;
 END
 $$;
@@ -856,7 +874,8 @@ DECLARE
     SELECT c FROM pg_class AS c WHERE oid = (home || '.idempotency_keys')::regclass);
   missing text;
 BEGIN
-  -- The cleanup creates the partitions, and the reports call our other routines.
+  -- The cleanup creates partitions as the owner, and so does Citus when it moves a shard. The
+  -- reports call our other routines.
   FOR missing IN EXECUTE format($query$
     SELECT format('%%s ON SCHEMA %%s', privilege, $1)
     FROM pg_namespace, unnest('{USAGE, CREATE}'::text[]) AS privilege
@@ -868,7 +887,8 @@ BEGIN
     FROM %s.idempotency_install_routines($1)
     WHERE NOT has_function_privilege($2, routine, 'EXECUTE') AND pg_has_role(owner, 'USAGE')
     $query$, home)
-    USING home, keys.relowner, keys.relkind = 'p'
+    USING home, keys.relowner,
+      keys.relkind = 'p' OR EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
   LOOP
     EXECUTE format('GRANT %s TO %s', missing, keys.relowner::regrole);
   END LOOP;
@@ -911,14 +931,24 @@ AS $$
     UNION
     SELECT above.member, roleid FROM above JOIN usable ON usable.member = role
     WHERE roleid <> ALL (groups)
+  ), of_pg_cron AS (
+    SELECT objid FROM pg_depend WHERE refobjid = to_regnamespace('cron')
+    UNION ALL
+    SELECT oid FROM pg_namespace WHERE nspname = 'cron'
   ), trace AS (
     -- A trace is anything that one of those roles owns or was granted, in a database or on it.
-    SELECT member, bool_or(database = here) AS is_here, bool_or(database <> here) AS is_elsewhere
+    -- pg_cron has the jobs of all databases, so a privilege on its objects says nothing.
+    SELECT member,
+      bool_or(database = here AND role = member) AS is_here,
+      bool_or(database = here) AS has_relative_here,
+      bool_or(database <> here AND role = member) AS is_elsewhere,
+      bool_or(database <> here) AS has_relative_elsewhere
     FROM (TABLE below UNION TABLE above) AS family
     JOIN pg_roles AS r ON r.oid = role AND NOT rolsuper AND NOT starts_with(rolname, 'pg_')
     JOIN pg_shdepend ON refobjid = role AND (dbid <> 0 OR classid = 'pg_database'::regclass)
     CROSS JOIN coalesce(nullif(dbid, 0), objid) AS database
     CROSS JOIN given
+    WHERE NOT (dbid = here AND objid IN (TABLE of_pg_cron))
     GROUP BY member
   ), can_connect AS (
     SELECT member
@@ -933,11 +963,13 @@ AS $$
       WHERE pg_has_role(member, role, 'USAGE') AND roleid = to_regrole('idempotency_app')
       AND role NOT IN (SELECT member FROM direct))
       THEN 'inherits'
-    WHEN is_here IS NOT TRUE AND member NOT IN (TABLE can_connect) THEN 'stranger'
+    WHEN has_relative_here IS NOT TRUE AND member NOT IN (TABLE can_connect) THEN 'stranger'
     -- This member switches to the group with SET ROLE, so a grant to the member would not help.
     WHEN NOT inherits THEN 'doubtful'
     WHEN is_here THEN 'keep'
-    WHEN is_elsewhere THEN 'doubtful'
+    -- An administrator can be a member of the services of several databases.
+    WHEN has_relative_here AND NOT is_elsewhere THEN 'keep'
+    WHEN has_relative_elsewhere THEN 'doubtful'
     WHEN EXISTS (SELECT FROM pg_shdepend WHERE refobjid = ANY (groups) AND dbid NOT IN (0, here))
       THEN 'doubtful'
     ELSE 'keep'
@@ -1012,19 +1044,12 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- The policy of the manual fits every role, so it also serves a service that is added later.
-  own_keys constant text :=
-    $q$(principal_id = (NULLIF(current_setting('app.principal'::text, true), ''::text))::uuid)$q$;
   policy record;
 BEGIN
   FOR policy IN
-    SELECT polname, polrelid::regclass AS relation, CASE
-      WHEN polpermissive AND polroles = ARRAY[to_regrole('idempotency_app')::oid]
-        AND pg_get_expr(polqual, polrelid) = own_keys THEN 'PUBLIC'
-      ELSE (
-        SELECT string_agg(coalesce(heirs ->> role::regrole::text, role::regrole::text), ', ')
-        FROM unnest(polroles) AS role)
-    END AS roles
+    SELECT polname, polrelid::regclass AS relation, (
+      SELECT string_agg(coalesce(heirs ->> role::regrole::text, role::regrole::text), ', ')
+      FROM unnest(polroles) AS role) AS roles
     FROM pg_policy
     WHERE polrelid = ANY (tables)
     AND polroles && ARRAY[to_regrole('idempotency_app'), to_regrole('idempotency_worker')]::oid[]
@@ -1117,8 +1142,10 @@ BEGIN
     EXECUTE format('GRANT INSERT ON %s TO %s', principals, heirs ->> 'idempotency_app');
   END IF;
 
-  RETURN QUERY
-    SELECT format('gave the access of %s to %s', key, left(value, 500)) FROM jsonb_each_text(heirs);
+  -- The operator has to check this list, and no way to update hides a message of the level INFO.
+  FOR held IN SELECT key, value FROM jsonb_each_text(heirs) LOOP
+    RAISE INFO 'gave the access of % to %', held.key, left(held.value, 500);
+  END LOOP;
   RETURN NEXT 'the groups idempotency_app and idempotency_worker have no access any more';
   EXECUTE format('SELECT %s.idempotency_install_policies($1, $2, $3)', home)
   USING home, tables, heirs;
@@ -1458,6 +1485,7 @@ CREATE OR REPLACE FUNCTION @extschema@.idempotency_configure(name text, value te
 #variable_conflict use_variable
 BEGIN
   PERFORM @extschema@.idempotency_require('name', name);
+  PERFORM @extschema@.idempotency_refuse_foreign_code('@extschema@'::regnamespace);
   DELETE FROM @extschema@.idempotency_settings AS s WHERE s.name = name;
   IF value IS NOT NULL THEN
     INSERT INTO @extschema@.idempotency_settings VALUES (name, value) ON CONFLICT ON CONSTRAINT idempotency_settings_pkey DO UPDATE SET value = excluded.value;
@@ -2138,6 +2166,7 @@ DECLARE
   held record;
   cases bigint := 0;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   IF (ttl > '0') IS NOT TRUE THEN
     RAISE invalid_parameter_value USING
       MESSAGE = 'ttl must be positive',
@@ -2600,6 +2629,7 @@ DECLARE
   remaining bigint;
   spared bigint;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   IF row_security_active(keys) THEN
     IF NOT (
       SELECT coalesce(
@@ -6964,6 +6994,50 @@ RETURN @extschema@.idempotency_restore_principal(
 
 COMMENT ON FUNCTION @extschema@.idempotency_complete_message(uuid) IS
 'Internal: completes the key of a message, and returns null.';
+-- A trigger runs with the privileges of the role that writes. Operators often are superusers, and
+-- GRANT ALL lets any role add a trigger. So each function for operators calls this one first.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_refuse_foreign_code(home regnamespace)
+RETURNS void
+LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  keys regclass := to_regclass(home || '.idempotency_keys');
+  code record;
+BEGIN
+  IF NOT (SELECT rolsuper FROM pg_roles WHERE rolname = CURRENT_USER) THEN
+    RETURN;
+  END IF;
+  -- A default, a constraint or an index can call a function too. No policy applies to a superuser.
+  SELECT pg_describe_object(part.classid, part.objid, 0) AS part,
+    p.oid::regprocedure AS routine, proowner::regrole AS owner
+  INTO code
+  FROM pg_depend AS part
+  JOIN pg_depend AS called USING (classid, objid)
+  JOIN pg_proc AS p ON (p.tableoid, p.oid) = (called.refclassid, called.refobjid)
+  JOIN pg_roles AS r ON r.oid = proowner
+  WHERE part.refclassid = 'pg_class'::regclass AND part.deptype = 'a'
+  AND part.refobjid = ANY (ARRAY(
+    SELECT unnest(ARRAY[keys, to_regclass(home || '.idempotency_settings')])::oid
+    UNION ALL
+    SELECT relid FROM pg_partition_tree(keys)
+    UNION ALL
+    SELECT conrelid FROM pg_constraint
+    WHERE conname = 'made_by_pg_idempotency' AND connamespace = home))
+  AND part.classid <> 'pg_policy'::regclass AND NOT prosecdef AND NOT rolsuper
+  LIMIT 1;
+  IF FOUND THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('this would run code of the role %s as a superuser', code.owner),
+      DETAIL = format('The %s calls %s.', code.part, code.routine),
+      HINT = 'Log in as the owner of the database instead. Or drop that object, or make its '
+        'function SECURITY DEFINER.';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_refuse_foreign_code(regnamespace) IS
+'Internal: stops a superuser whose write to our tables would run a function of another role.';
 -- Erases what the table of keys holds about one person. Both installations have these functions.
 --
 -- The functions derive principals and keys as idempotency_open does. They never delete from
@@ -7203,6 +7277,7 @@ DECLARE
   has_policies boolean := row_security_active(key_table);
   earlier_principal text := current_setting('app.principal', true);
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   IF coalesce(user_id, '') = '' OR guest IS NULL THEN
     RAISE null_value_not_allowed USING
       MESSAGE = CASE WHEN guest IS NULL THEN 'guest must not be null'
@@ -7317,6 +7392,7 @@ DECLARE
   held record;
   deleted bigint;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   -- We do not lock the row, because that takes the privilege UPDATE. So we delete it only if it has
   -- not changed, and look again if a late close or a prolongation came in between.
   FOR tries IN 1..3 LOOP
@@ -7424,6 +7500,7 @@ DECLARE
   held record;
   refusal text;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   EXECUTE format('SELECT * FROM %s.idempotency_stored_form($1, $2, $3)', home)
   INTO response
   USING status, body, headers;
@@ -7551,6 +7628,7 @@ DECLARE
   case_ttl interval;
   keep_until timestamptz;
 BEGIN
+  EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   EXECUTE format('SELECT * FROM %s.idempotency_read_key($1, $2, $3, for_update => true)', home)
   INTO held
   USING home, principal_id, key;

@@ -97,6 +97,41 @@ def test_trigger_of_a_service_gains_nothing_and_an_update_revokes_the_privilege(
 
 
 @both_installations
+def test_superuser_is_stopped_before_the_trigger_of_a_service_runs(
+    server: Server, installation: str
+) -> None:
+    shop = server.shop()
+    shop.migrate(installation)
+    shop.sql(f"GRANT ALL ON ALL TABLES IN SCHEMA public TO {shop.app}")
+    shop.sql(f"CREATE SCHEMA mine AUTHORIZATION {shop.app}")
+    shop.sql(TRIGGER, shop.app)
+    case = "gen_random_uuid(), gen_random_uuid()"
+    calls = ["erase('ann')", "remove_secrets('a')", "prolong_cases('1d')", f"release({case})"]
+    calls += [f"resolve({case}, 200)", f"reopen_case({case}, now())"]
+    calls += ["configure('key_ttl', '2d')"] if installation == "portable" else []
+
+    for call in calls:
+        with pytest.raises(psycopg.Error, match=f"code of the role {shop.app} as a superuser"):
+            shop.sql(f"SELECT idempotency_{call}")
+    shop.sql("SELECT idempotency_erase('ann')", shop.owner)
+
+    shop.sql("ALTER FUNCTION mine.tell SECURITY DEFINER")
+    shop.sql("SELECT idempotency_erase('ann')")
+
+
+@both_installations
+def test_installer_leaves_revoked_what_the_operator_has_revoked(
+    server: Server, installation: str
+) -> None:
+    shop = server.shop()
+    shop.migrate(installation)
+    shop.grant(shop.app)
+    shop.sql("REVOKE ALL ON idempotency_keys FROM pg_database_owner")
+    shop.migrate("up")
+    assert not shop.reads(shop.owner)
+
+
+@both_installations
 def test_worker_cleans_up_and_handles_no_request(server: Server, installation: str) -> None:
     shop = server.shop()
     shop.migrate(installation, "--schema=idempotency")

@@ -126,6 +126,38 @@ def test_setup_keeps_the_named_service_and_says_who_is_left_out(server: Server) 
     assert shop.serves(shop.app) and not shop.reads(wiki.app)
 
 
+@both_installations
+def test_each_way_to_update_says_who_is_kept(server: Server, installation: str) -> None:
+    shop = old_shop(server, installation)
+    kept = f"gave the access of idempotency_app to {shop.app}\n"
+    copy = server.shop("copy", template=shop.name)
+    for one in shop, copy:
+        leave_a_trace(one, shop.app)
+    assert kept in update(shop, installation)
+    assert kept in copy.migrate("setup", "--no-job")
+
+
+@pytest.mark.parametrize("relation", ["ROLE", "IN ROLE"])
+def test_relative_speaks_for_a_member_that_is_used_nowhere_else(
+    server: Server, relation: str
+) -> None:
+    shop, wiki = old_shop(server), old_shop(server, name="wiki")
+    shop.sql(f"CREATE ROLE staff {relation} {shop.app}, {wiki.app}")
+    leave_a_trace(shop, "staff")
+    leave_a_trace(wiki, wiki.app)
+    assert f"of this database: {wiki.app}\n" in update(shop, status=3)
+
+
+def test_privilege_on_the_jobs_of_all_databases_is_no_trace(server: Server) -> None:
+    shop, wiki = old_shop(server), old_shop(server, name="wiki")
+    leave_a_trace(shop, shop.app)
+    shop.sql(
+        f"CREATE SCHEMA cron; CREATE TABLE cron.job (); GRANT SELECT ON cron.job TO {wiki.app}"
+    )
+    shop.sql(f"GRANT USAGE ON SCHEMA cron TO {wiki.app}")
+    assert f"of this database: {wiki.app}\n" in update(shop, status=3)
+
+
 def test_naming_one_service_drops_no_member_that_is_beyond_doubt(server: Server) -> None:
     shop = old_shop(server)
     shop.sql("CREATE ROLE second LOGIN IN ROLE idempotency_app")
@@ -165,11 +197,15 @@ def test_policies_follow_the_members(server: Server, installation: str) -> None:
     update(shop, installation)
 
     policies = shop.sql("SELECT policyname, roles::text FROM pg_policies ORDER BY 1")
-    assert policies == [("all_keys", "{cleaner}"), ("own_keys", "{public}")]
+    assert policies == [("all_keys", "{cleaner}"), ("own_keys", "{shop_app}")]
     shop.sql("CREATE ROLE later LOGIN")
     shop.grant("later")
     assert shop.serves(shop.app) and shop.serves("later")
     assert shop.value("SELECT count(*) FROM idempotency_keys", "later") == 0
+    shop.sql("CREATE ROLE analyst LOGIN IN ROLE pg_read_all_data")
+    with shop.connect("analyst") as analyst:
+        analyst.execute("SELECT set_config('app.principal', id::text, false) FROM principals")
+        assert not analyst.execute("TABLE idempotency_keys").fetchall()
     shop.sql("UPDATE idempotency_keys SET expires_at = '2020-01-01'")
     shop.sql("CALL idempotency_cleanup()", "cleaner")
     assert shop.value("SELECT count(*) FROM idempotency_keys") == 0

@@ -84,3 +84,12 @@ def test_installation_from_before_citus_can_be_distributed(database: Database) -
     database.add_citus()
     succeeds(database.migrate("up", "migrations/citus"))
     database.sql("CALL idempotency_cleanup()")
+
+
+def test_shard_of_the_keys_can_move(distributed: Database) -> None:
+    shard = f"""SELECT min(shardid) FROM citus_shards
+        WHERE table_name = 'idempotency_keys'::regclass AND nodeport = {WORKERS[0]}"""
+    nodes = ", ".join(f"'127.0.0.1', {port}" for port in WORKERS)
+    moved = distributed.sql(shard)
+    distributed.sql(f"SELECT citus_move_shard_placement({moved}, {nodes}, 'block_writes')")
+    assert distributed.sql(shard) != moved

@@ -58,7 +58,7 @@ refusal_names_the_update() { # DATABASE VERSION
   local hint
   ends_with 1 '55000: the extension pg_idempotency needs an update' sql "$1" "$begin" && grep -F "has version $2," "$work/said" &&
     hint=$(sed -n 's/^HINT: .*run: //p' "$work/said") &&
-    is started "$1" BEGIN '\o /dev/null' "$hint" '\o' "$begin" ROLLBACK
+    ends_with 0 '^started$' sql "$1" BEGIN "$hint" "$begin" ROLLBACK
 }
 test_before_the_update() { # NAME DATABASE VERSION: the server has the new library
   case $3 in

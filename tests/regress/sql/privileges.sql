@@ -73,6 +73,7 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT start(1), finish(1)$$),
   ($$SELECT idempotency_save_final('00000000-0000-7000-8000-000000000001', key(1), 'x', sha256('x'), 404)$$),
   ($$SELECT idempotency_fingerprint('POST', '/')$$),
+  ($$SELECT idempotency_refuse_foreign_code('public')$$),
   ($$SELECT idempotency_grant('regress_nobody')$$),
   ($$SELECT idempotency_version()$$),
   ($$SELECT idempotency_setting('key_ttl')$$),
