@@ -56,6 +56,11 @@ WHERE to_regrole(quote_ident(plan ->> 'cleaner')) IS NULL;
 SQL
   )
   [ -n "$line_start" ] && is_servers_user && [ -n "$(password_lines ours "$line_start")" ] || return 0
+  # All clusters of a Debian machine share the file, and another may have a database of this name.
+  if [ "$(pg_lsclusters --no-header 2>/dev/null | wc -l)" -gt 1 ]; then
+    echo "kept the job's line in $HOME/.pgpass: delete it unless a job of another cluster uses it"
+    return
+  fi
   replace_password_line "$line_start" || unfinished "the job's line is still in $HOME/.pgpass."
   echo "deleted the job's line from $HOME/.pgpass: also delete it on each standby"
 }

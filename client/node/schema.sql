@@ -287,6 +287,7 @@ DECLARE
   has_extension boolean := EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency');
   installed text := current_setting('idempotency_migrate.installed', true);
   is_leftover boolean;
+  setting record;
 BEGIN
   IF EXISTS (
     SELECT FROM pg_constraint WHERE conrelid = settings AND conname = 'made_by_pg_idempotency')
@@ -304,6 +305,19 @@ BEGIN
     ELSIF (SELECT relacl IS NULL AND pg_has_role(owner, 'USAGE') FROM pg_class WHERE oid = settings)
     THEN
       EXECUTE let_all_read; -- a restore has left out the privileges
+    END IF;
+    -- An operator may have used ALTER DATABASE since, and a copy must not get the earlier value.
+    IF has_extension AND pg_has_role(owner, 'USAGE') AND has_schema_privilege(owner, home, 'USAGE')
+    THEN
+      FOR setting IN
+        EXECUTE format('SELECT * FROM %s.idempotency_install_database_settings()', home)
+      LOOP
+        EXECUTE format('SELECT %s.idempotency_run_as_owner($1, $2)', home)
+        USING settings, format(
+          'INSERT INTO %s AS s VALUES (%L, %L) ON CONFLICT (name) '
+          'DO UPDATE SET value = excluded.value WHERE s.value <> excluded.value',
+          name, setting.name, setting.value);
+      END LOOP;
     END IF;
     RETURN;
   END IF;
@@ -557,7 +571,7 @@ BEGIN
       VALUES
         ('service', to_regclass($1 || '.idempotency_keys'),
           '{SELECT, INSERT, UPDATE, DELETE}'::text[]),
-        ('service', %1$s.idempotency_own_principals(), '{INSERT}'),
+        ('service', %1$s.idempotency_own_principals(), '{SELECT, INSERT}'), -- SELECT for pg_dump
         ('worker', to_regclass($1 || '.idempotency_keys'), '{SELECT}'),
         ('worker', to_regclass($1 || '.idempotency_waiting'), '{SELECT}')
     )

@@ -15,7 +15,7 @@ BEGIN
       VALUES
         ('service', to_regclass($1 || '.idempotency_keys'),
           '{SELECT, INSERT, UPDATE, DELETE}'::text[]),
-        ('service', %1$s.idempotency_own_principals(), '{INSERT}'),
+        ('service', %1$s.idempotency_own_principals(), '{SELECT, INSERT}'), -- SELECT for pg_dump
         ('worker', to_regclass($1 || '.idempotency_keys'), '{SELECT}'),
         ('worker', to_regclass($1 || '.idempotency_waiting'), '{SELECT}')
     )

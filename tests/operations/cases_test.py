@@ -112,6 +112,14 @@ def test_a_resolved_case_gets_its_ttl_until_it_is_reopened(shop: Shop) -> None:
     assert days_left(shop, claim) is None
 
 
+def test_a_reopened_case_gets_the_limit(shop: Shop) -> None:
+    claim = fail(shop)
+    shop.sql(f"SELECT idempotency_resolve_case({CASE}, 204) FROM idempotency_keys")
+    shop.configure("unknown_outcome_ttl", "30 days")
+    shop.sql(f"SELECT idempotency_reopen_case({CASE}) FROM idempotency_keys")
+    assert days_left(shop, claim) == 30
+
+
 def test_a_limit_applies_to_new_cases(shop: Shop) -> None:
     earlier = crash(shop)
     shop.configure("unknown_outcome_ttl", "30 days")
@@ -180,12 +188,14 @@ def test_the_update_keeps_the_cases_that_exist(old_shop: Shop) -> None:
     shop = old_shop
     failed, crashed, finished = fail(shop), crash(shop), crash(shop)
     shop.close(finished, 201, incomplete=True)
+    timed_out = crash(shop)
+    shop.close(timed_out, 408)
     let_pass(shop, "10 minutes")
-    claims = failed, crashed, finished, crash(shop)
-    assert [days_left(shop, claim) for claim in claims] == [1, 1, 1, 1]
+    claims = failed, crashed, timed_out, finished, crash(shop)
+    assert [days_left(shop, claim) for claim in claims] == [1] * 5
 
     shop.migrate("up")
-    assert [days_left(shop, claim) for claim in claims] == [None, None, 1, 1]
+    assert [days_left(shop, claim) for claim in claims] == [None, None, None, 1, 1]
 
     shop.sql("UPDATE idempotency_keys SET expires_at = now() + '2 days'")
     shop.sql("SELECT idempotency_install()")

@@ -67,6 +67,12 @@ def test_copies_keep_what_the_owner_has_configured(shop: Shop, installation: str
         assert database.sql(TTL, user=database.name) == "30 days"
 
 
+def test_the_installer_brings_the_table_up_to_date(copy: Shop) -> None:
+    copy.sql(f"ALTER DATABASE {copy.name} SET idempotency.key_ttl = '40 days'")
+    copy.migrate("up")
+    assert restore_of(copy).sql(TTL) == "40 days"
+
+
 @pytest.mark.parametrize("installation", INSTALLATIONS)
 def test_a_reset_reaches_the_session_and_copies(shop: Shop, installation: str) -> None:
     shop.migrate(installation)

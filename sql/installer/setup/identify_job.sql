@@ -10,7 +10,9 @@ SELECT coalesce(
 SELECT set_config('idempotency_migrate.identity', jsonb_build_object(
   'database', current_database(),
   'name', ('idempotency_cleanup ' || current_database())::name,
-  'any_command', '^CALL ([^;]+[.])?idempotency_cleanup[(][^;]*[)];?$',
+  -- The application may have a procedure of that name in another schema.
+  'any_command', format('^CALL (%s[.])%sidempotency_cleanup[(][^;]*[)];?$',
+    regexp_replace(home, '\W', '\\\&', 'g'), CASE home WHEN 'public' THEN '?' END),
   'cleaner', cleaner,
   -- The comment identifies the role on another server, and after its database was dropped.
   'comment', format('Deletes the expired idempotency keys of the database %s.', current_database()),
@@ -19,7 +21,7 @@ SELECT set_config('idempotency_migrate.identity', jsonb_build_object(
     regexp_replace(cleaner, '[:\\]', '\\\&', 'g')),
   'is_worker', EXISTS (
     SELECT FROM pg_proc, aclexplode(proacl)
-    WHERE oid = to_regprocedure(
-      current_setting('idempotency_migrate.home') || '.idempotency_cleanup(integer)')
+    WHERE oid = to_regprocedure(home || '.idempotency_cleanup(integer)')
     AND grantee = to_regrole(quote_ident(cleaner)) AND grantee <> proowner))::text, true)
-FROM current_setting('idempotency_migrate.cleaner') AS cleaner \gset
+FROM current_setting('idempotency_migrate.cleaner') AS cleaner,
+  current_setting('idempotency_migrate.home') AS home \gset

@@ -50,7 +50,7 @@ def test_only_named_roles_and_the_owner_of_the_database_have_access(
         one.grant(one.app)
 
     assert shop.of_superusers() == []
-    assert shop.serves(shop.app) and shop.serves(shop.owner) and shop.dumps(shop.owner)
+    assert all(shop.serves(role) and shop.dumps(role) for role in (shop.app, shop.owner))
     assert shop.may(shop.owner, "CALL idempotency_cleanup()")
     assert shop.may(shop.owner, "SELECT idempotency_configure('key_ttl', '2d')")
     assert not shop.may(shop.app, "SELECT idempotency_configure('key_ttl', '1s')")

@@ -48,6 +48,34 @@ def test_server_is_as_before_and_a_second_run_changes_nothing(shop: Shop, option
     assert state(shop) == before
 
 
+def test_removal_waits_for_a_transaction(shop: Shop) -> None:
+    before = state_with_pg_cron(shop)
+    shop.shell(SUPERUSER, f"{SETUP} --no-job")
+    # The transaction ends only after a first try of the command has given up.
+    shop.write(
+        "hold.sql",
+        """BEGIN; LOCK idempotency.idempotency_keys IN ACCESS SHARE MODE;
+        \\! touch held; until grep -qs 'tries again' said; do sleep 0.05; done""",
+    )
+    command = f"""psql shop -f hold.sql &
+        until [ -e held ]; do sleep 0.05; done
+        {REMOVE} 2>said"""
+    assert "no longer has" in shop.shell(SUPERUSER, command)
+    assert state(shop) == before
+
+
+def test_job_for_a_procedure_of_the_application_stays(shop: Shop) -> None:
+    shop.shell(SUPERUSER, f"{SETUP} --no-job")
+    admin(
+        shop,
+        """CREATE EXTENSION pg_cron;
+        SELECT cron.schedule_in_database('own', '0 3 1 1 *',
+          'CALL idempotency_cleanup()', 'shop')""",
+    )
+    shop.shell(SUPERUSER, REMOVE)
+    assert admin(shop, "SELECT jobname FROM cron.job") == "own"
+
+
 def test_owner_removes_its_own_installation_and_job(shop: Shop) -> None:
     admin(shop, "CREATE EXTENSION pg_cron;" + example("cron-managed"))
     save_password_on_server(shop, "shop_owner")
