@@ -135,6 +135,8 @@ use_services 3
 load_rows managed "$stored/rows.sql"
 sql managed 'GRANT ALL ON effects, effects_id_seq TO service'
 test_that 'managed: a package updates the database' install_as_package managed
+# Only a new installation grants these, which add nothing here, where the database's owner has installed.
+sql managed "SELECT idempotency_grant('pg_database_owner', purpose) FROM unnest('{service, worker}'::text[]) AS purpose" >/dev/null
 test_that 'managed: it is like a new database' is_like managed_new managed
 PGUSER=service test_that 'managed: the keys replay for the role of the services' services_replay managed "$stored/responses"
 
