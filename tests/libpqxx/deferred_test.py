@@ -34,6 +34,7 @@ DUPLICATE = block(
 def install(name: str, installation: str) -> None:
     subprocess.run(["createdb", name], check=True)
     subprocess.run(["migrations/migrate", installation, f"dbname={name}"], check=True)
+    subprocess.run(["psql", "-Xqc", "SELECT idempotency_grant('service')", name], check=True)
 
 
 @contextlib.contextmanager

@@ -174,6 +174,14 @@ def test_warning_and_server_call_the_same_errors_temporary():
     assert f'like_regex "^({TEMPORARY_SQLSTATE.pattern})$"' in schema
 
 
+@pytest.fixture
+def principals_of_the_application():
+    sql("ALTER TABLE principals ADD name text")
+    yield
+    sql("ALTER TABLE principals DROP name")
+
+
+@pytest.mark.usefixtures("principals_of_the_application")
 def test_role_that_cannot_add_a_principal_gets_a_warning(start, kind, caplog, monkeypatch):
     role = f"role_{uuid.uuid4().hex}"
     sql(f"CREATE ROLE {role} LOGIN; GRANT ALL ON idempotency_keys TO {role}")

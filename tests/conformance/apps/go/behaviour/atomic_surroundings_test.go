@@ -94,7 +94,7 @@ func TestLogNamesTheRoleThatAHookChooses(t *testing.T) {
 	s := newShop(t, withRules(idempotency.Rules{Atomic: db})).serveTenants(created)
 	must(s.keys.Exec(`CREATE ROLE "Tenant A"`))
 	expect(t, "status", s.post("/", s.key, "", "Tenant", "Tenant A").status, 500)
-	grant := regexp.MustCompile(`GRANT .*?;`).FindString(strings.Join(s.log.with(""), ""))
+	grant := regexp.MustCompile(`SELECT .*?;`).FindString(strings.Join(s.log.with(""), ""))
 	must(s.keys.Exec(grant))
 	expect(t, grant, s.post("/", s.key, "", "Tenant", "Tenant A").status, 201)
 }
