@@ -74,7 +74,9 @@ FROM_ENVIRONMENT = {
     "timeout",
 }
 # The scripts go on without these programs, or call them only for the suites of make check.
-OPTIONAL = set("bash gem git idempotency-doctor node npm nproc setsid sh sha256sum sudo".split())
+OPTIONAL = set(
+    "bash gem git idempotency-doctor node npm nproc pg_lsclusters setsid sh sha256sum sudo".split()
+)
 # apt-get and dpkg are called only where they exist, and setpriv only by root.
 LINUX_ONLY = {"apt-cache", "apt-get", "dpkg", "dpkg-deb", "dpkg-query", "setpriv", "systemctl"}
 BASH_3 = set(
