@@ -83,7 +83,7 @@ BEGIN
   IF EXISTS (
     SELECT FROM pg_constraint WHERE conrelid = settings AND conname = 'made_by_pg_idempotency')
   THEN
-    -- extension/settings.cpp ignores the table of any other owner.
+    -- extension/settings_table.cpp ignores the table of any other owner.
     IF has_extension AND (owner = to_regrole('idempotency_owner')
       OR pg_has_role(owner, 'pg_database_owner', 'MEMBER')
       OR pg_has_role(owner, keys_owner, 'MEMBER')) IS NOT TRUE
