@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Counts what the typical handler costs in each library, from outside and without a clock.
 
 Its round trips and its waits for the disk have to be exactly those of the tables below, and its

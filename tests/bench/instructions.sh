@@ -5,8 +5,9 @@
 # With check [PATTERN-OF-WAYS], it fails if a ratio to SQL by hand is over 5 percent above that in
 # instructions.json. With record [PATTERN-OF-WAYS], it writes the ratios there.
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
-tests/support/packages.sh valgrind python3-psycopg >&2
+tests/support/packages.sh valgrind >&2
 start_server
 new_database extension migrations
 new_database portable
@@ -38,11 +39,11 @@ until pg_isready --quiet; do
   sleep 0.2
 done
 if [ "${2:-}" = services ]; then
-  /usr/bin/python3 tests/bench/without_key.py "$cluster" "$1" "${3:-.}"
+  python3 tests/bench/without_key.py "$cluster" "$1" "${3:-.}"
 elif [[ ${1:-} == check || ${1:-} == record ]]; then
-  /usr/bin/python3 tests/bench/instructions.py "$cluster/counts" 40 "${2:-.}" "$1" || failed=1
+  python3 tests/bench/instructions.py "$cluster/counts" 40 "${2:-.}" "$1" || failed=1
 else
-  /usr/bin/python3 tests/bench/instructions.py "$cluster/counts" "${1:-100}" "${2:-.}"
+  python3 tests/bench/instructions.py "$cluster/counts" "${1:-100}" "${2:-.}"
 fi
 stop_server
 wait

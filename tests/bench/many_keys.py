@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """How long idempotency_begin takes with many keys in the table, compared with a tenth of them, and while the cleanup deletes as many expired ones.
 Usage: many_keys.py [KEYS, default ten million]"""
 import os

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """A thousand clients retry one request while the first one runs. Prints how long an unrelated lock waits, and when the last client has
 its response, for our functions and for an INSERT ON CONFLICT written by hand. Usage: one_key.py [CLIENTS]"""
 import asyncio

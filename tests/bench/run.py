@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Measures what a key costs, and writes the tables of docs/benchmarks/README.md.
 
 Usage: run.py [trial]. A trial is short, and writes a copy into the build folder.
@@ -99,7 +99,6 @@ def set_up_dependencies(work: Path, stack: contextlib.ExitStack) -> Dependencies
     keyed_request = shutil.copy(ROOT / "client/examples/languages/keyed_request.mjs", work)
     variables = {
         "NODE_PATH": f"{node_modules()}:{work}/node_modules",
-        "GUNICORN_CMD_ARGS": "--no-control-socket",
         "REDIS_SOCKET": str(socket),
         "KEYED_REQUEST": str(keyed_request),
     }

@@ -40,7 +40,7 @@ NO_KEY = "no key"
 
 
 def command_of(library: str, connections: int, python: str) -> list[str]:
-    gunicorn = [python, "-m", "gunicorn", "--bind=127.0.0.1:0", "--keep-alive=120"]
+    gunicorn = [python, "-m", "gunicorn", "--no-control-socket", "--bind=127.0.0.1:0", "--keep-alive=120"]
     django = [*gunicorn, "--worker-class=gthread", f"--threads={connections}", "bench_django"]
     express = ["node", f"{APPS}/express.cjs"]
     return {
@@ -134,7 +134,7 @@ def running_service(
     database: Database,
     has_proxy: bool,
     connections: int,
-    python: str = "/usr/bin/python3",
+    python: str = "python3",
     variables: dict[str, str] | None = None,
     wrapper: Sequence[str] = (),
 ) -> Iterator[Service]:

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Prints the transaction ids of a key, and its disk space and WAL after days of use.
 
     sizing.py [PATTERN-OF-WAYS]

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Which lines of the Python package its tests reach. Prints a table, then one line. Less than 90 percent is a failure.
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
-tests/support/packages.sh python3-coverage
 minimum=90
 export COVERAGE_FILE=$work/coverage COMBINATIONS=all
-coverage() { env --chdir=client/python /usr/bin/python3 -m coverage "$@"; }
+coverage() { env --chdir=client/python python3 -m coverage "$@"; }
 
 # SQLAlchemy waits for asyncpg in greenlets.
 coverage run --source pg_idempotency --concurrency thread,greenlet -m pytest --verbose || failed=1

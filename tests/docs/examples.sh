@@ -6,6 +6,7 @@
 #   examples.sh --except PAGE...
 . "$(dirname "$0")/../support/lib.sh"
 . tests/docs/reader.sh
+install_python_packages
 
 [ $# -gt 0 ] || { sed -n 's/^#   /usage: /p' tests/docs/examples.sh >&2 && exit 2; }
 start_stock_server
@@ -73,7 +74,7 @@ at_most_once_tutorial() {
 }
 hello_py() {
   example start-requests |
-    sed "s|PGHOST=.* build/shop|PYTHONPATH=client/python /usr/bin/python3 $checkout/client/examples/hello.py|" >"$work/requests"
+    sed "s|PGHOST=.* build/shop|PYTHONPATH=client/python python3 $checkout/client/examples/hello.py|" >"$work/requests"
   dropdb --force shop && createdb shop && sql shop 'CREATE TABLE orders (sku text, quantity integer)' &&
     paste_console "$work/requests" &&
     stop_service "$service" && is 1 shop 'SELECT count(*) FROM orders'
@@ -133,5 +134,5 @@ compiles() { # CPP-FILE...: each in a scope of its own
 mapfile -t fragments < <(find "$parts" -name '*.cpp' -exec grep -LE '^(int main|TEST\()' {} + | sort)
 [ "${#fragments[@]}" = 0 ] || test_that "the blocks of C++ compile" compiles "${fragments[@]}"
 while IFS= read -r block; do
-  test_that "${block#"$parts/"} runs" /usr/bin/python3 "$block"
+  test_that "${block#"$parts/"} runs" python3 "$block"
 done < <(find "$parts" -name '*.python')

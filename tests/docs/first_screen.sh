@@ -3,7 +3,7 @@
 # Sourced by tests/docs/packages.sh and tests/packaging/anywhere.sh. It starts a stock server.
 # shellcheck shell=bash
 
-tests/support/packages.sh python3-venv ruby-bundler
+tests/support/packages.sh ruby-bundler
 port=$(free_port)
 checkout=$work/pg_idempotency # a copy, because pip builds in the folder
 mkdir "$checkout"

@@ -25,7 +25,7 @@ class Service:
         self.log = shop.folder / "service.log"
         with open(self.log, "a") as log:
             self._process = subprocess.Popen(
-                ["/usr/bin/python3", FLASK_SHOP / "shop.py"],
+                ["python3", FLASK_SHOP / "shop.py"],
                 env={**shop.environment("shop_app"), "LAST_RULE": last_rule},
                 stdout=subprocess.PIPE,
                 stderr=log,

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Runs the functions in client/examples/languages: each language sends the same requests. Prints a line per response.
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
-tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql python3-flask \
-  python3-psycopg python3-psycopg-pool python3-psycopg2 python3-sqlalchemy ruby-pg
+tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql ruby-pg
 command -v go >/dev/null || tests/support/packages.sh golang-go
 # Today's crates need a newer Rust than the first one of Debian 12.
 command -v cargo >/dev/null || tests/support/packages.sh cargo-web || tests/support/packages.sh cargo
@@ -124,7 +124,7 @@ ln -s "$PWD/client/node" "$sources/node_modules/pg-idempotency"
 language Node node "$sources/main.mjs" "postgres://postgres@127.0.0.1:$port/postgres"
 
 export PYTHONPATH=client/python PYTHONDONTWRITEBYTECODE=1
-language Python /usr/bin/python3 "$sources/main.py" "$database"
+language Python python3 "$sources/main.py" "$database"
 
 # The key for a payment provider is that of the packages.
 export PGHOST=127.0.0.1 PGPORT=$port PGUSER=postgres PGDATABASE=postgres
@@ -136,7 +136,7 @@ charge_keys() { # COMMAND...
     sql "$database" "$(tests/support/manual.py example languages-charge-key) FROM (VALUES ('$principal'::uuid, '$key')) AS request (principal, key)"
   done | diff - <("$@" "${keys[@]}")
 }
-test_that 'Python: the key for a payment provider' charge_keys /usr/bin/python3 tests/docs/languages/charge.py
+test_that 'Python: the key for a payment provider' charge_keys python3 tests/docs/languages/charge.py
 mkdir "$work/node"
 cp tests/docs/languages/charge.mjs "$work/node"
 npm install --silent --no-audit --no-fund --prefix "$work/node" express pg ./client/node

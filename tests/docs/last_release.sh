@@ -4,6 +4,7 @@
 #
 #   last_release.sh cpp|packages|middleware
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
 version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/extension/pg_idempotency.control)
 last=$(tests/support/release.sh versions | grep -vxF "$version" | tail -n 1)

@@ -3,6 +3,7 @@
 # Each installation is where the package's own command puts it, outside of the search path.
 # The tests of each package run the other blocks of its README.
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
 . tests/docs/first_screen.sh
 uuid4=6f1d2c3b-4a59-4e68-9b7a-0c1d2e3f4a5b uuid7=01890a5d-ac96-7b7c-8f89-37c3d0a6c001
@@ -133,11 +134,11 @@ while IFS= read -r statement; do
 done < <(tests/support/manual.py sentences docs/packages.md client/*/README.md | sort -u |
   grep -E '^(SELECT .*\(|CALL |TRUNCATE |ALTER [A-Z]+ [a-z])')
 
-# Python. FastAPI and Django are those of Debian, and the package is the one that pip has installed.
+# Python. FastAPI and Django are those of the tests, and the package is the one that pip has installed.
 
 fastapi_replays() {
   example fastapi-hello >"$terminal/shop/api.py" && sql shop 'TRUNCATE orders' && end_service &&
-    start_service "/usr/bin/python3 -m uvicorn --port $port api:app" &&
+    start_service "$venv/bin/python3 -m uvicorn --port $port api:app" &&
     responses_are '201 201true' "$uuid7" && is 1 shop 'SELECT count(*) FROM orders'
 }
 new_django_project() {
@@ -169,7 +170,7 @@ open_terminal python
 test_that 'python: the README shows hello.py' shows python-hello client/examples/hello.py
 first_screen_works python shop
 test_that 'python: install() checks an installation' checks_installation shop "python -c \"$(sed '/^app = /,$d' client/examples/hello.py)\""
-django=/usr/bin/python3
+django=$venv/bin/python3
 mkdir "$work/site"
 cp -r "$terminal"/shop/.venv/lib/*/site-packages/pg_idempotency "$work/site" || true # the next test says so
 typed "export PYTHONPATH=$work/site"

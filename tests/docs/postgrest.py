@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Runs client/examples/recipes/postgrest.sql behind a stand-in, with the roles of PostgREST
 and the default privileges of Supabase. Prints a line per test.
 """

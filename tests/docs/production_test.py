@@ -221,7 +221,7 @@ def test_node_installs(bare_shop: Shop) -> None:
 
 def test_django_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> None:
     shop = bare_shop
-    shop.shell("shop_owner", "/usr/bin/python3 -m django startproject shop .")
+    shop.shell("shop_owner", "python3 -m django startproject shop .")
     shutil.copytree(ROOT / "tests/docs/django_shop", shop.folder / "shop", dirs_exist_ok=True)
     settings = (
         "DATABASES = {'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': 'shop'}}\n"
@@ -229,11 +229,11 @@ def test_django_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> Non
     )
     shop.write("shop/settings.py", settings + manual.example("django-settings"), "a")
     shop.write("shop/tests.py", code("django-test"))
-    shop.shell("shop_owner", "/usr/bin/python3 manage.py makemigrations shop")
-    shop.shell("shop_owner", "/usr/bin/python3 " + code("django-check"))
+    shop.shell("shop_owner", "python3 manage.py makemigrations shop")
+    shop.shell("shop_owner", "python3 " + code("django-check"))
     assert is_usable(shop)
     shop.sql(SUPERUSER, "ALTER ROLE shop_owner CREATEDB")  # for Django's test database
-    assert "Ran 1 test" in shop.shell("shop_owner", "/usr/bin/python3 manage.py test")
+    assert "Ran 1 test" in shop.shell("shop_owner", "python3 manage.py test")
 
 
 def test_rails_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> None:
@@ -264,7 +264,7 @@ def test_rails_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> None
 def alembic_shop(bare_shop: Shop) -> Shop:
     shop = bare_shop
     url = "sqlalchemy.url = postgresql+psycopg2://"
-    shop.shell("shop_owner", "/usr/bin/python3 -m alembic init db")
+    shop.shell("shop_owner", "python3 -m alembic init db")
     shop.shell("shop_owner", f"sed -i 's|^sqlalchemy.url.*|{url}|' alembic.ini")
     header = "revision, down_revision = 'keys', None\n"
     shop.write("db/versions/keys.py", header + manual.example("alembic-revision"))
@@ -272,13 +272,13 @@ def alembic_shop(bare_shop: Shop) -> Shop:
 
 
 def test_alembic_installs(alembic_shop: Shop) -> None:
-    command = "/usr/bin/python3 -m " + code("alembic-upgrade")
+    command = "python3 -m " + code("alembic-upgrade")
     assert "Warning" not in alembic_shop.shell("shop_owner", command)
     assert is_usable(alembic_shop)
 
 
 def test_alembic_prints_a_script_that_installs(alembic_shop: Shop) -> None:
-    alembic_shop.shell("shop_owner", "/usr/bin/python3 -m " + code("alembic-sql") + " >review.sql")
+    alembic_shop.shell("shop_owner", "python3 -m " + code("alembic-sql") + " >review.sql")
     alembic_shop.shell("shop_owner", "psql -X -v ON_ERROR_STOP=1 -f review.sql")
     assert is_usable(alembic_shop)
 
@@ -308,11 +308,11 @@ def test_job_with_sqlalchemy_needs_autocommit(shop_with_expired_key: Shop) -> No
     )
     shop.write("job.py", job.format("", code("packages-cleanup")))
     assert "invalid transaction termination" in shop.shell(
-        "shop_cleaner", "/usr/bin/python3 job.py", 1
+        "shop_cleaner", "python3 job.py", 1
     )
     assert keys(shop) == 1
     shop.write("job.py", job.format(code("isolation_level='AUTOCOMMIT'"), code("packages-cleanup")))
-    shop.shell("shop_cleaner", "/usr/bin/python3 job.py")
+    shop.shell("shop_cleaner", "python3 job.py")
     assert keys(shop) == 0
 
 
@@ -389,7 +389,7 @@ def test_case_can_outlive_a_weekend(shop: Shop, start: Start) -> None:
 
 def test_fixture_lets_a_second_run_pass(shop: Shop) -> None:
     shutil.copytree(FLASK_SHOP, shop.folder, dirs_exist_ok=True)
-    tests = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 /usr/bin/python3 -m pytest retry_check.py"
+    tests = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 python3 -m pytest retry_check.py"
     shop.shell("shop_app", tests)
     assert "1 failed" in shop.shell("shop_app", tests, status=1)
     shop.write("conftest.py", code("production-fixture"))

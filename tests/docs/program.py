@@ -18,7 +18,7 @@ class Program:
             self.port = free.getsockname()[1]
         file = folder / {"python": "program.py", "js": "program.mjs"}[language]
         file.write_text(text.replace("8080", str(self.port)))
-        self.command = ["/usr/bin/python3" if language == "python" else "node", str(file)]
+        self.command = ["python3" if language == "python" else "node", str(file)]
         self.environment = {**os.environ, **environment}
         self.start()
 

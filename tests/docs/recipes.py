@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Runs the programs in client/examples/recipes against a real server, Redis and an MCP client, and kills them at the worst moments. Prints a line per recipe.
 Called by make check-recipes."""
 import concurrent.futures

@@ -21,7 +21,7 @@ tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 || { 
 mkdir "$folder/src"
 git archive HEAD | tar --extract --directory "$folder/src"
 
-inside() { tests/support/chroot.sh run "$folder" "cd /src && $*" || failed=1; }
+inside() { tests/support/chroot.sh run "$folder" "cd /src && export VENV=/usr && $*" || failed=1; }
 inside localedef --inputfile de_DE --charmap UTF-8 de_DE.UTF-8
 inside tests/drogon/inside.sh service page "${groups[@]}" messages
 inside tests/drogon/inside.sh service slow

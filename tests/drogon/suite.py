@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Runs the tests of the driver for Drogon, and prints a line per test.
 
 inside.sh prepares the server.

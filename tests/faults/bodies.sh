@@ -5,8 +5,9 @@
 #   bodies.sh SERVICE,... [SHAPE...]    bodies.py has the shapes. MAX_BODY_VALUES=3000000 measures the default.
 . "$(dirname "$0")/../support/lib.sh"
 . tests/conformance/apps/services.sh
+install_python_packages
 export PYTHONDONTWRITEBYTECODE=1 MAX_BODY_VALUES=${MAX_BODY_VALUES:-300000}
-bodies() { PYTHONPATH=tests/conformance/protocol /usr/bin/python3 tests/faults/bodies.py "$@"; }
+bodies() { PYTHONPATH=tests/conformance/protocol python3 tests/faults/bodies.py "$@"; }
 
 shapes=("${@:2}")
 [ $# != 1 ] || mapfile -t shapes < <(bodies)

@@ -3,6 +3,7 @@
 # then pool and stage under the thread sanitizer. Prints a line per suite.
 # Usage: tests/faults/sanitize.sh [server|client|threads ...]
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
 parts=${*:-server client threads}
 jobs=${JOBS:-$(nproc)}
@@ -62,7 +63,7 @@ export IDEMPOTENCY_TEST_CONNINFO=$conninfo
 if want server; then
   stop_autovacuum
   test_that 'regress and isolation, server' installcheck
-  test_that 'generated JSON, server' /usr/bin/python3 tests/regress/random_json.py 10000
+  test_that 'generated JSON, server' python3 tests/regress/random_json.py 10000
 fi
 if want client; then
   compile "$build/asan" address,undefined unit_tests idempotency-fingerprint idempotency-openapi orders_server integration_tests \

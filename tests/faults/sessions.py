@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Random sessions on few keys: every isolation level, savepoints, two-phase commit, kills, cancels, a running cleanup, and a table that is vacuumed,
 altered and indexed again all the time. Then there is one effect per key, no committed row in progress, no lock left behind and no broken index. Prints counts, then a line per claim.
 Usage: tests/faults/sessions.py [SECONDS [portable]], for the functions of sql/portable; SEED=N makes the same choices again."""

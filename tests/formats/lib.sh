@@ -45,7 +45,7 @@ with_each_service() { # DATABASE COMMAND...
   for service in express flask rails; do
     case $service in
       express) PGDATABASE=$1 start_http_server node "$work/node/service.mjs" ;;
-      flask) PGDATABASE=$1 start_http_server gunicorn --bind 127.0.0.1:0 --pythonpath "$stored" service:app ;;
+      flask) PGDATABASE=$1 start_http_server gunicorn --no-control-socket --bind 127.0.0.1:0 --pythonpath "$stored" service:app ;;
       rails) PGDATABASE=$1 start_http_server puma --bind tcp://127.0.0.1:0 "$stored/service.ru" ;;
     esac
     PGDATABASE=$1 "${@:2}"

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Records what clients see while everything around them fails: record.py [--own-commits
 [--marks-first] [--operator]] [--citus | --proxy PORT] FILE SECONDS FOLDER [COMMAND...]
 

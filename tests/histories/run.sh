@@ -4,6 +4,7 @@
 . "$(dirname "$0")/../support/lib.sh"
 . tests/conformance/apps/services.sh
 . tests/libpqxx/compile.sh
+install_python_packages
 
 histories=$(realpath -m "${HISTORIES:-$work/histories}")
 mkdir -p "$histories"
@@ -32,7 +33,7 @@ record() { # WAY [COMMAND...]: on servers of its own
     [[ $1 == own_* ]] || options+=(--marks-first)
     [[ $1 == *_broken ]] || options+=(--operator) # without marks, the operator would wait for a case in vain
   fi
-  PGHOST=$folder/db /usr/bin/python3 tests/histories/record.py "${options[@]}" "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${command[@]}" |
+  PGHOST=$folder/db python3 tests/histories/record.py "${options[@]}" "$histories/$1.jsonl" "${HISTORIES_SECONDS:-1}" "$folder" "${command[@]}" |
     tee "$histories/$1.txt" || not_ok "$1 was recorded"
   kill "$proxy"
   for cluster in "$folder"/*/bindir; do [ ! -e "$cluster" ] || tests/support/cluster.sh stop "${cluster%/bindir}" || not_ok 'no crash in the server log'; done

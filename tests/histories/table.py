@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Prints a table of the counts, with totals. Usage: table.py FILE-WITH-COUNTS..."""
 
 import json

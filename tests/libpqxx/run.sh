@@ -11,6 +11,7 @@
 . "$(dirname "$0")/../support/lib.sh"
 . tests/conformance/side_by_side.sh
 . tests/libpqxx/compile.sh
+install_python_packages
 here=tests/libpqxx mode=${1:-extension} installation=up programs=100 chosen='' flags=(-O0)
 export PYTHONPATH=tests/conformance/protocol PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
 
@@ -59,7 +60,7 @@ start_http_server "$work/service" "$proxied"
 tests/conformance/protocol/check.py "$url" dbname=test --service libpqxx --log "$work/server" || { failed=1 && tail -n 40 "$work/server"; }
 test_that 'the service has survived' kill "$server"
 
-SERVICE=$work/service PROGRAMS=$programs /usr/bin/python3 -m pytest --verbose -k "$chosen" "$here"/*_test.py || failed=1
+SERVICE=$work/service PROGRAMS=$programs python3 -m pytest --verbose -k "$chosen" "$here"/*_test.py || failed=1
 
 [ "$mode" = extension ] || exit 0
 cp "$here/shop.cpp" "$work/shop.cpp"

@@ -2,6 +2,7 @@
 # Installs each part outside of the checkout, from a git URL and from its package, and sends a request twice: the second one gets the first response.
 # The packages follow the first screen of their README with that source, so their own commands install the functions and tables. Prints a line per way.
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
 . tests/docs/first_screen.sh
 rm -r "$checkout" # a page that still names it fails
@@ -45,7 +46,7 @@ test_that 'Node: npm install with the URL' node_service node_url "$url"
 test_that 'Node: the package' node_service node_package "$work/$(npm pack --silent --pack-destination "$work" ./client/node)"
 test_that 'Python: pip install with the URL' python_service python_url "$url$(example python-git-suffix)"
 git clone --quiet . "$work/source" # pip builds in the folder
-test_that 'Python: the wheel is built' /usr/bin/python3 -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" "$work/source/client/python"
+test_that 'Python: the wheel is built' python3 -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$work" "$work/source/client/python"
 test_that 'Python: the wheel' python_service python_wheel "$(find "$work" -maxdepth 1 -name '*.whl')"
 test_that 'Ruby: the gem is built' env --chdir=client/ruby gem build pg_idempotency.gemspec --output "$work/built.gem"
 test_that 'Ruby: the gem' rails_service ruby_gem "'>= 1'" "$work/built.gem"

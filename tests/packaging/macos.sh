@@ -6,6 +6,7 @@
 #   macos.sh library     also the tools, the example and the programs of make test
 . "$(dirname "$0")/../support/lib.sh"
 . tests/packaging/macos_toolchain.sh
+install_python_packages
 
 exports_what_it_does_on_linux() {
   diff <(exported_by extension/pg_idempotency.so | sort) \

@@ -38,7 +38,7 @@ YAML
 make_sdk() {
   local libc=$work/ziglang/lib/libc
   mkdir -p "$sdk"/usr/{lib,include/c++}
-  /usr/bin/python3 -m pip download --quiet --no-deps --dest "$work" ziglang==0.17.1
+  python3 -m pip download --quiet --no-deps --dest "$work" ziglang==0.17.1
   unzip -q "$work"/ziglang-*.whl '*darwin*' -d "$work"
   cp -R "$libc"/include/any-darwin-any/* "$sdk/usr/include"
   # Otherwise this header expects a newer Clang.

@@ -5,6 +5,7 @@
 #   servers.sh 16|17|18   from conda-forge, which takes micromamba
 #   servers.sh 19         from Debian's unstable or experimental packages, in a chroot, which takes root
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
 cannot_run() { echo "$1" >&2 && trap - EXIT && rmdir "$work" && exit 2; } # MESSAGE
 suites=(portable partitioned schema)
@@ -24,7 +25,7 @@ install_conda() {
     copy_sources "$work/src"
 }
 with_conda() { # COMMAND
-  (cd "$work/src" && PG_CONFIG=pg_config PATH=$work/server/bin:$PATH bash -c "$1")
+  (cd "$work/src" && VENV=$venv PG_CONFIG=pg_config PATH=$work/server/bin:$PATH bash -c "$1")
 }
 
 # The pin takes only PostgreSQL from experimental. The headers are unpacked, because their package would install LLVM too.
@@ -37,7 +38,7 @@ install_debian() {
     copy_sources "$work/sid/src"
 }
 with_debian() { # COMMAND
-  tests/support/chroot.sh run "$work/sid" "cd /src && PATH=/usr/lib/postgresql/19/bin:\$PATH && $1"
+  tests/support/chroot.sh run "$work/sid" "cd /src && export VENV=/usr && PATH=/usr/lib/postgresql/19/bin:\$PATH && $1"
 }
 
 version=${1:-}
@@ -69,4 +70,4 @@ for suite in "${suites[@]}"; do
   "with_$source" "tests/regress/run.sh $suite" || not_ok "$suite passes on PostgreSQL $version"
 done
 test_that "only a claim skips the wait for the disk on PostgreSQL $version" \
-  "with_$source" '/usr/bin/python3 -B -m pytest -p no:cacheprovider tests/operations/claim_test.py'
+  "with_$source" 'python3 -B -m pytest -p no:cacheprovider tests/operations/claim_test.py'

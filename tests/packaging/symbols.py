@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Prints each symbol of a library that is exported but not public, or public but not exported.
 
 Usage: symbols.py STATIC-LIBRARY FOLDER-OF-INSTALLED-HEADERS

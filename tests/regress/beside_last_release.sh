@@ -2,6 +2,7 @@
 # Compares the responses and rows of both installations with those of the last release, which comes
 # from git and is compiled. Usage: beside_last_release.sh [RESPONSES [SEED]]
 . "$(dirname "$0")/../support/lib.sh"
+install_python_packages
 
 old=$work/old
 tests/support/release.sh unpack "$(tests/support/release.sh versions | tail -n 1)" "$old" extension client sql migrations tests/support
@@ -16,5 +17,5 @@ for installation in extension portable; do
   "$old/migrations/migrate" "${installation/extension/up}" "$before" >/dev/null
   migrations/migrate "${installation/extension/up}" "$after" >/dev/null
   test_that "${installation}_stores_and_sends_responses_as_the_last_release_does" \
-    /usr/bin/python3 tests/regress/random_responses.py "$before" "$after" "$@"
+    python3 tests/regress/random_responses.py "$before" "$after" "$@"
 done

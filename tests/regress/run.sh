@@ -55,6 +55,7 @@ case $suite in
     done
     ;;
   random)
+    install_python_packages
     new_database extension migrations
     # PL/pgSQL depends on the locale and on the syntax of strings, and the extension does not. Turkish has other capitals for i.
     sql postgres "CREATE DATABASE portable TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'tr-TR'"
@@ -64,11 +65,11 @@ case $suite in
     new_database released
     tests/support/release.sh portable 1.2 | psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname released
     test_that both_installations_store_the_same_statuses store_the_same_statuses
-    test_that json_is_stored_as_the_server_reads_it /usr/bin/python3 tests/regress/random_json.py "${@:2}"
-    test_that deferred_constraints_are_checked_as_by_a_commit /usr/bin/python3 tests/regress/random_deferred.py "${@:2}"
-    test_that bookkeeping_tables_cost_no_mark /usr/bin/python3 tests/regress/random_bookkeeping.py "${@:2}"
-    test_that removal_takes_the_secrets_that_the_search_lists /usr/bin/python3 tests/regress/random_secrets.py 10 "${3:-1}"
-    /usr/bin/python3 tests/regress/random_calls.py "${@:2}" || failed=1
+    test_that json_is_stored_as_the_server_reads_it python3 tests/regress/random_json.py "${@:2}"
+    test_that deferred_constraints_are_checked_as_by_a_commit python3 tests/regress/random_deferred.py "${@:2}"
+    test_that bookkeeping_tables_cost_no_mark python3 tests/regress/random_bookkeeping.py "${@:2}"
+    test_that removal_takes_the_secrets_that_the_search_lists python3 tests/regress/random_secrets.py 10 "${3:-1}"
+    python3 tests/regress/random_calls.py "${@:2}" || failed=1
     ;;
   portable)
     # As on a managed server: who installs it is no superuser, and may not even create roles.

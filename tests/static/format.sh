@@ -3,6 +3,7 @@
 # Go and shell keep their lines. SQL and the functions to copy in Java, PHP and Rust have no formatter here, so lint.sh only checks their width.
 # The formatters do not break strings, and most do not break comments. The linters name the lines that you have to wrap.
 . "$(dirname "$0")/lib.sh"
+install_python_packages
 
 new_files_like '\.(cpp|hpp)$' | xargs clang-format -i
 scripts_to_format | xargs shfmt --write

@@ -3,6 +3,7 @@
 # formatter has a layout of its own, so this check needs those of Debian 12, and fails with others.
 . "$(dirname "$0")/lib.sh"
 . tests/conformance/apps/go/toolchain.sh
+install_python_packages
 
 needs_version() { # FORMATTER PATTERN
   local version

@@ -2,6 +2,7 @@
 # Checks all files in Python with flake8, and the package and the programs that judge it with mypy. Prints a line per check.
 # Their options are in flake8.ini and mypy.ini.
 . "$(dirname "$0")/lib.sh"
+install_python_packages
 
 package='^client/python/pg_idempotency/.*\.py$'
 # The applications in tests/conformance/apps and the tests of the package are not typed, because their frameworks are not.

@@ -5,7 +5,7 @@ project(suites LANGUAGES NONE)
 enable_testing()
 
 set(build ${CMAKE_BINARY_DIR}/..)
-set(pytest /usr/bin/python3 -B -m pytest --verbose)
+set(pytest python3 -B -m pytest --verbose)
 set(rules tests/conformance/apps/run.sh) # runs the conformance rules against the services that it names
 
 # Adds a suite to the group that is being read. make check-NAME runs it, and the suites NAME.PART too.
@@ -13,7 +13,7 @@ set(rules tests/conformance/apps/run.sh) # runs the conformance rules against th
 #   SECONDS   what it took on two CPUs that four suites shared. The long suites start first.
 #   LIMIT     the seconds after which it counts as hanging, if that cannot be derived from SECONDS
 #   BUILDS    the word extension, and targets of CMake in client or tests
-#   INSTALLS  sets of tests/support/package_sets.txt. A target implies @cpp.
+#   INSTALLS  sets of tests/support/package_sets.txt. A target implies @cpp, and a set tests/requirements.txt.
 #   RUNS      its command, in the project's root
 function(suite name)
   cmake_parse_arguments(PARSE_ARGV 1 suite "" "SECONDS;LIMIT" "BUILDS;INSTALLS;RUNS")

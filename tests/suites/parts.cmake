@@ -13,10 +13,10 @@ suite(node.fastify SECONDS 36 BUILDS extension INSTALLS @protocol @node RUNS ${r
 suite(node.hono SECONDS 37 BUILDS extension INSTALLS @protocol @node RUNS ${rules} hono)
 
 # So do the packages for Python and Rails.
-suite(python.package SECONDS 316 BUILDS extension idempotency-fingerprint INSTALLS @protocol @frameworks
+suite(python.package SECONDS 316 BUILDS extension idempotency-fingerprint INSTALLS @protocol
   RUNS ${pytest} client/python/tests)
-suite(python.django SECONDS 82 BUILDS extension INSTALLS @protocol @frameworks RUNS ${rules} django)
-suite(python.fastapi SECONDS 68 BUILDS extension INSTALLS @protocol @frameworks RUNS ${rules} fastapi)
+suite(python.django SECONDS 82 BUILDS extension INSTALLS @protocol RUNS ${rules} django)
+suite(python.fastapi SECONDS 68 BUILDS extension INSTALLS @protocol RUNS ${rules} fastapi)
 suite(rails.extension SECONDS 75 BUILDS extension INSTALLS @protocol @rails RUNS ${rules} rails)
 suite(rails.package SECONDS 165 BUILDS extension idempotency-fingerprint INSTALLS @protocol @rails
   RUNS ruby client/ruby/test/all.rb)
@@ -41,7 +41,7 @@ suite(http_servers.temporaries SECONDS 12 BUILDS extension installed orders_serv
 suite(failover.stage SECONDS 36 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS tests/conformance/stage/run.sh failover)
 foreach(framework django fastapi flask)
-  suite(failover.${framework} SECONDS 66 BUILDS extension INSTALLS @protocol @frameworks
+  suite(failover.${framework} SECONDS 66 BUILDS extension INSTALLS @protocol
     RUNS ${rules} --failover ${framework})
 endforeach()
 suite(failover.node SECONDS 70 BUILDS extension INSTALLS @protocol @node RUNS ${rules} --failover express)
@@ -54,7 +54,7 @@ suite(slow_server.stage SECONDS 93 BUILDS extension stage_service idempotency_pr
 suite(cost SECONDS 86 BUILDS extension bench_service INSTALLS @services @adapters RUNS tests/bench/cost.py)
 
 # The installation works in each locale.
-suite(operations.locale SECONDS 24 BUILDS extension INSTALLS @pytest @frameworks
+suite(operations.locale SECONDS 24 BUILDS extension INSTALLS @pytest
   RUNS ${pytest} tests/operations/locale_test.py)
 
 # Each tool finds what it should. Each command that the doctor or a hint prints cures its fault, and breaks nothing
@@ -62,7 +62,7 @@ suite(operations.locale SECONDS 24 BUILDS extension INSTALLS @pytest @frameworks
 suite(doctor SECONDS 193 BUILDS extension idempotency-doctor INSTALLS @pytest @cron RUNS tests/tools/doctor/run.sh)
 suite(setup.remedies SECONDS 126 BUILDS extension idempotency-doctor INSTALLS @pytest @cron
   RUNS ${pytest} tests/operations/setup/remedies_test.py)
-suite(verify SECONDS 85 BUILDS extension idempotency-verify INSTALLS @pytest @frameworks RUNS tests/tools/verify/run.sh)
+suite(verify SECONDS 85 BUILDS extension idempotency-verify INSTALLS @pytest RUNS tests/tools/verify/run.sh)
 suite(passwords SECONDS 2 BUILDS extension installed INSTALLS @pytest RUNS ${pytest} tests/tools/passwords_test.py)
 suite(fingerprint SECONDS 46 BUILDS extension unit_tests idempotency-fingerprint INSTALLS @pytest
   RUNS tests/tools/fingerprint.sh)
@@ -92,7 +92,7 @@ suite(environment SECONDS 17 BUILDS extension orders_server INSTALLS @pytest @or
   RUNS ${pytest} tests/packaging/environment_test.py)
 
 # The linters and type checkers find nothing, and the formatters of Debian 12 would change nothing.
-suite(lint.python SECONDS 63 INSTALLS @pytest @linters @frameworks RUNS tests/static/python.sh)
+suite(lint.python SECONDS 63 INSTALLS @pytest @linters RUNS tests/static/python.sh)
 suite(lint.javascript SECONDS 48 INSTALLS @pytest @node RUNS tests/static/javascript.sh)
 suite(lint.ruby SECONDS 41 INSTALLS @pytest @linters @rails RUNS tests/static/ruby.sh)
 suite(lint.format SECONDS 41 INSTALLS @pytest @linters RUNS tests/static/formatted.sh)

@@ -26,7 +26,7 @@ suite(anywhere SECONDS 790 BUILDS extension INSTALLS @services @orders @headers 
 suite(coverage SECONDS 1080 BUILDS extension INSTALLS @everything RUNS tests/coverage/run.sh)
 suite(analyze SECONDS 1080 BUILDS extension INSTALLS @everything RUNS tests/static/analyze.sh)
 suite(fuzz SECONDS 150 INSTALLS @cpp RUNS tests/faults/fuzz/run.sh 20)
-suite(sanitizers.client SECONDS 1490 BUILDS extension INSTALLS @cpp @boost @headers @protocol @frameworks
+suite(sanitizers.client SECONDS 1490 BUILDS extension INSTALLS @cpp @boost @headers @protocol
   RUNS tests/faults/sanitize.sh client)
 
 # Each allocation and each call of the server can fail. Random sessions leave no second effect, no lock and no broken
@@ -61,8 +61,8 @@ suite(last_release.middleware SECONDS 150 BUILDS extension INSTALLS @protocol
 suite(versioning SECONDS 26 INSTALLS @pytest @node @headers RUNS ${pytest} tests/operations/release_test.py)
 
 # The recipes and the functions for other languages work, and so does the demo in a browser.
-suite(recipes SECONDS 47 BUILDS extension INSTALLS @pytest @node @frameworks @redis RUNS tests/docs/recipes.py)
-suite(recipes.messages SECONDS 37 BUILDS extension INSTALLS @pytest @node @frameworks @redis
+suite(recipes SECONDS 47 BUILDS extension INSTALLS @pytest @node @redis RUNS tests/docs/recipes.py)
+suite(recipes.messages SECONDS 37 BUILDS extension INSTALLS @pytest @node @redis
   RUNS ${pytest} tests/docs/messages)
 suite(recipes.postgrest SECONDS 46 BUILDS extension INSTALLS @pytest RUNS tests/docs/postgrest.py)
 suite(middleware.messages SECONDS 57 BUILDS extension INSTALLS @protocol @redis
@@ -73,7 +73,7 @@ suite(shop SECONDS 60 BUILDS extension orders_server INSTALLS @pytest @browser R
 # The page Production works after each installation: keys are deleted, a dump restores, a service drains, and the
 # request of a killed service is settled. Keys survive replication and a failover.
 suite(production SECONDS 69 BUILDS extension INSTALLS @services @cron RUNS ${pytest} tests/docs/production_test.py)
-suite(production.incident SECONDS 12 BUILDS extension INSTALLS @pytest @frameworks
+suite(production.incident SECONDS 12 BUILDS extension INSTALLS @pytest
   RUNS ${pytest} tests/docs/incident_test.py)
 suite(production.shutdown SECONDS 92 BUILDS extension INSTALLS @services
   RUNS ${pytest} tests/docs/shutdown_test.py -k "not golang and not java")
@@ -111,9 +111,9 @@ suite(more_node.express SECONDS 77 BUILDS extension INSTALLS @protocol @node RUN
 suite(more_node.apps SECONDS 90 BUILDS extension INSTALLS @protocol @node RUNS client/node/test/apps/run.sh)
 suite(next SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS ${rules} next)
 suite(prisma SECONDS 60 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/prisma.sh)
-suite(more_python SECONDS 90 BUILDS extension INSTALLS @protocol @frameworks
+suite(more_python SECONDS 90 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable ${rules} django,django_atomic,fastapi)
-suite(more_python.flask SECONDS 62 BUILDS extension INSTALLS @protocol @frameworks RUNS ${rules} flask)
+suite(more_python.flask SECONDS 62 BUILDS extension INSTALLS @protocol RUNS ${rules} flask)
 suite(more_middleware SECONDS 60 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable ${rules} go_pq,go_atomic_pq,go_atomic_pgxpool,java)
 suite(drogon.oldest SECONDS 750 BUILDS extension INSTALLS @pytest RUNS tests/drogon/run.sh trixie)

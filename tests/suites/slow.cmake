@@ -7,7 +7,7 @@ suite(matrix.18 SECONDS 3600 INSTALLS @pytest RUNS tests/packaging/matrix.sh for
 # The packages and the C++ adapters work with the oldest and the newest versions that they declare.
 suite(versions.node SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol @node
   RUNS client/node/test/versions.sh)
-suite(versions.python SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol @frameworks
+suite(versions.python SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol
   RUNS client/python/tests/versions.sh)
 suite(versions.cpp SECONDS 600 BUILDS extension installed orders_server INSTALLS @everything
   RUNS tests/packaging/versions.sh)
@@ -18,7 +18,7 @@ suite(toolchains SECONDS 540 BUILDS extension idempotency INSTALLS @everything R
 
 # Neither a server with assertions nor the sanitizers find a fault. Neither the server nor a service grows.
 suite(assertions SECONDS 1490 BUILDS extension INSTALLS @everything @postgresql RUNS tests/faults/assertions.sh)
-suite(sanitizers.threads SECONDS 1490 BUILDS extension INSTALLS @cpp @boost @headers @protocol @frameworks
+suite(sanitizers.threads SECONDS 1490 BUILDS extension INSTALLS @cpp @boost @headers @protocol
   RUNS tests/faults/sanitize.sh threads)
 suite(more_stage.sanitizers SECONDS 270 BUILDS extension INSTALLS @protocol @cpp @boost
   RUNS tests/conformance/stage/run.sh sanitizers)
@@ -31,7 +31,7 @@ suite(memory SECONDS 60 BUILDS extension orders_server INSTALLS @pytest RUNS tes
 # The tests reach nine tenths of each package.
 suite(coverage.node SECONDS 1080 BUILDS extension idempotency-fingerprint INSTALLS @protocol @node
   RUNS tests/coverage/node.sh)
-suite(coverage.python SECONDS 1080 BUILDS extension idempotency-fingerprint INSTALLS @protocol @frameworks
+suite(coverage.python SECONDS 1080 BUILDS extension idempotency-fingerprint INSTALLS @protocol
   RUNS tests/coverage/python.sh)
 suite(coverage.ruby SECONDS 1080 BUILDS extension idempotency-fingerprint INSTALLS @protocol @rails
   RUNS tests/coverage/ruby.sh)
@@ -47,7 +47,7 @@ suite(more_libpqxx.portable SECONDS 160 BUILDS extension idempotency_protocol IN
   RUNS tests/libpqxx/run.sh portable)
 suite(more_node.orms SECONDS 90 BUILDS extension INSTALLS @protocol @node
   RUNS env RANDOM_HANDLERS=3000 client/node/test/random/run.sh all)
-suite(more_python.payments SECONDS 90 BUILDS extension INSTALLS @protocol @frameworks
+suite(more_python.payments SECONDS 90 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable ${pytest} client/python/tests/test_payments.py)
 suite(more_middleware.messages SECONDS 60 BUILDS extension INSTALLS @protocol @redis
   RUNS env CONSUMERS=go_pgx,go_native,go_postgres,java ${pytest} tests/docs/messages)
@@ -71,15 +71,15 @@ suite(monitoring.node_opentelemetry SECONDS 100 BUILDS extension INSTALLS @proto
   RUNS env MONITORING=opentelemetry ${rules} express)
 suite(monitoring.node_comments SECONDS 100 BUILDS extension INSTALLS @protocol @node
   RUNS env MONITORING=sqlcommenter ${rules} express)
-suite(monitoring.python_sentry SECONDS 100 BUILDS extension INSTALLS @protocol @frameworks
+suite(monitoring.python_sentry SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env MONITORING=sentry ${rules} django,flask,fastapi)
-suite(monitoring.python_opentelemetry SECONDS 100 BUILDS extension INSTALLS @protocol @frameworks
+suite(monitoring.python_opentelemetry SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env MONITORING=opentelemetry ${rules} django,flask,fastapi)
-suite(monitoring.python_comments SECONDS 100 BUILDS extension INSTALLS @protocol @frameworks
+suite(monitoring.python_comments SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env MONITORING=opentelemetry SQL_COMMENTS=1 ${rules} django,flask,fastapi)
 suite(pooler.node SECONDS 100 BUILDS extension INSTALLS @protocol @node
   RUNS env POOLER=pgbouncer ${rules} express,express_4)
-suite(pooler.python SECONDS 100 BUILDS extension INSTALLS @protocol @frameworks
+suite(pooler.python SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env POOLER=pgbouncer ${rules} django,flask,fastapi)
 suite(pooler.rails SECONDS 100 BUILDS extension INSTALLS @protocol @rails RUNS env POOLER=pgbouncer ${rules} rails)
 suite(pooler.stage SECONDS 100 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
@@ -90,7 +90,7 @@ suite(pooler.middleware SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env POOLER=pgbouncer ${rules} go,go_atomic,java,spring_atomic)
 
 # 5,000 unknown outcomes are settled by the guide. A thousand payments charge each card once, and hold no connection.
-suite(incident SECONDS 360 BUILDS extension INSTALLS @pytest @frameworks
+suite(incident SECONDS 360 BUILDS extension INSTALLS @pytest
   RUNS env CASES=5000 ${pytest} tests/docs/incident_test.py)
 suite(payments SECONDS 60 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/run.sh payments)
 

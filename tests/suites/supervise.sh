@@ -11,6 +11,10 @@ for variable in "${!PG@}"; do [[ $variable == PG_* ]] || unset "$variable"; done
 export PSQLRC=/dev/null
 # Debian's psql is a Perl script that takes five times as long to start as the program behind it, and the suites start thousands.
 PATH=$("${PG_CONFIG:-pg_config}" --bindir):$PATH
+# The Makefile has made this environment if a chosen suite needs it.
+build=${BUILD:-build}
+[[ $build == /* ]] || build=$(pwd -P)/$build
+PATH=${VENV:-$build/venv}/bin:$PATH
 # Maven ends before the optimizing compiler of the JVM pays off.
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}"
 

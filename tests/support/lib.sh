@@ -7,6 +7,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 build=${BUILD:-build}
 [[ $build == /* ]] || build=$(pwd -P)/$build
 pg_config=${PG_CONFIG:-pg_config}
+# VENV names another prefix that already has Python and its packages.
+venv=${VENV:-$build/venv}
+PATH=$venv/bin:$PATH
 apps=tests/conformance/apps
 python_apps=client/python:$apps/common:$apps/django:$apps/flask:$apps/fastapi # for PYTHONPATH
 work=$(mktemp -d)
@@ -27,6 +30,9 @@ finish() {
   exit "$failed"
 }
 trap finish EXIT
+
+# A script calls this if it needs more of Python than the standard library. make test does not, so it works without PyPI.
+install_python_packages() { [ -n "${VENV:-}" ] || tests/support/venv.sh "$build"; }
 
 # Where a suite can repeat its rules for other frameworks or installations, it does so for make check-all.
 all_combinations() { [ "${COMBINATIONS:-}" = all ]; }

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Reads the pages of the manual, so that no test depends on their wording or their layout.
 
 A label is unique in the whole manual, so an example can move to another page. It stands on the line

@@ -5,13 +5,13 @@
 #
 # SPRING_BOOT=3.5.16 chooses another version for transaction_test.py.
 . "$(dirname "$0")/../../../tests/support/lib.sh"
+install_python_packages
 here=client/java/tests
 export JAVA_BUILD=$work/java PYTHONDONTWRITEBYTECODE=1
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" # a short run has no use for the optimizing compiler
 
-run_pytest() { /usr/bin/python3 -m pytest "$@"; }
+run_pytest() { python3 -m pytest "$@"; }
 
-tests/support/packages.sh python3-pytest
 "$apps/java/build.sh" "$work/java"
 "$apps/java/boot/build.sh" "$work/java"
 javac -J-XX:TieredStopAtLevel=1 -proc:none -d "$work/java/boot" -cp "$work/java/boot/*" "$here/WarningMemory.java"

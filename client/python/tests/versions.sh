@@ -13,13 +13,12 @@ newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-
 # Debian's Python, and those of pyenv from 3.8 on, the oldest one first.
 pythons() {
   local python
-  for python in /usr/bin/python3 "${PYENV_ROOT:-$HOME/.pyenv}"/versions/3.*/bin/python; do
+  for python in python3 "${PYENV_ROOT:-$HOME/.pyenv}"/versions/3.*/bin/python; do
     "$python" -c 'import sys; sys.version_info < (3, 8) or print(sys.version_info.minor, sys.executable)' 2>/dev/null || true
   done | sort --numeric-sort | cut --delimiter=' ' --fields=2-
 }
 
 install_into() { # FOLDER PYTHON PACKAGE...
-  tests/support/packages.sh python3-venv
   "$2" -m venv "$1"
   "$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests alembic gunicorn uvicorn "${@:3}"
   "$1/bin/python" --version
@@ -33,7 +32,7 @@ passes_with() { # NAME PYTHON DRIVER PACKAGE...
   [ -z "$has_chosen_tests" ] || return 0
   if [ "$1" = oldest ]; then # the services of the conformance program need a newer Python than the package
     folder=$work/services
-    install_into "$folder" /usr/bin/python3 "${@:4}"
+    install_into "$folder" python3 "${@:4}"
   fi
   test_that "the $1 versions conform" env GUNICORN="$folder/bin/gunicorn" tests/conformance/apps/run.sh django,flask,fastapi
 }

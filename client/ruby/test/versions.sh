@@ -5,6 +5,7 @@
 #
 #   versions.sh [RELEASE:INSTALLATION...]   the default is trixie:extension forky:portable
 . "$(dirname "$0")/../../../tests/support/lib.sh"
+install_python_packages
 
 [ "$(id -u)" = 0 ] || {
   echo 'this suite makes chroots, which takes root' >&2

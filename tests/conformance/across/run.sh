@@ -3,6 +3,7 @@
 # Its arguments go to pytest.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/conformance/apps/services.sh
+install_python_packages
 export PYTHONDONTWRITEBYTECODE=1
 
 start_server -c max_connections=200
@@ -24,6 +25,6 @@ for name in express fastify hono django flask fastapi rails; do
 done
 
 hand_over_to_pytest
-/usr/bin/python3 -m pytest --verbose tests/conformance/across "$@" ||
+python3 -m pytest --verbose tests/conformance/across "$@" ||
   { failed=1 && tail -n 10 "$work"/*.log; }
 for server in "${servers[@]}"; do stop_service "$server"; done

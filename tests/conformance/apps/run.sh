@@ -12,6 +12,7 @@
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/conformance/apps/services.sh
 . tests/conformance/side_by_side.sh
+install_python_packages
 export PYTHONDONTWRITEBYTECODE=1
 rules=usual
 case ${1:-} in --failover | --slow-server) rules=${1#--} && shift ;; esac
@@ -28,8 +29,7 @@ language_of() { # SERVICE
 }
 
 install_newest_python_frameworks() { # PACKAGE...
-  tests/support/packages.sh python3-venv
-  /usr/bin/python3 -m venv "$work/venv"
+  python3 -m venv "$work/venv"
   "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile "$@" \
     django flask fastapi python-multipart gunicorn uvicorn 'sqlalchemy[asyncio]' 'psycopg[binary]' psycopg2-binary asyncpg
   export GUNICORN=$work/venv/bin/gunicorn
@@ -39,7 +39,7 @@ start_service() { start_http_server "${behind_proxy[@]}" "${service[@]}"; }
 
 order() { # ROUTE KEY STATEMENT: writes the key as an effect, runs the statement, and prints the status
   local script
-  script=$(PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -c \
+  script=$(PYTHONPATH=tests/conformance/protocol python3 -c \
     'from script import *; from sys import argv; print(script(write(argv[1]), sql(argv[2])))' "${@:2}")
   curl --silent --output "$work/body" --write-out '%{http_code}' --json '{}' "$url$1" \
     --header 'User: 7' --header "Idempotency-Key: $2" --header "Script: $script"
@@ -47,7 +47,7 @@ order() { # ROUTE KEY STATEMENT: writes the key as an effect, runs the statement
 
 sleepers="pg_stat_activity WHERE wait_event = 'PgSleep'"
 kill_during_an_order() { # ROUTE: sets $key, and starts a new process
-  key=$(PYTHONPATH=tests/conformance/protocol /usr/bin/python3 -c 'import trial; print(trial.new_key())')
+  key=$(PYTHONPATH=tests/conformance/protocol python3 -c 'import trial; print(trial.new_key())')
   order "$1" "$key" 'SELECT pg_sleep(86400)' &
   becomes 1 test "SELECT count(*) FROM $sleepers" || return 1
   kill -KILL -- "-$server" || return 1
@@ -71,9 +71,8 @@ refuses_the_retry_after_a_killed_process() {
 }
 
 test_middleware() { # SERVICE LANGUAGE
-  tests/support/packages.sh python3-pytest
   test_that "$1: the tests in pytest" env SERVICE_URL="$url" SERVICE_LOG="$work/server" \
-    PYTHONPATH="$apps" /usr/bin/python3 -m pytest "$apps/middleware_test.py" "$apps/$2"
+    PYTHONPATH="$apps" python3 -m pytest "$apps/middleware_test.py" "$apps/$2"
   test_that "$1: a killed process" refuses_the_retry_after_a_killed_process
 }
 

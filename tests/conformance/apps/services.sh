@@ -7,7 +7,7 @@ is_sibling() { [[ $1 =~ ^(fastify|hono|hono_middleware|koa|nest|java_jetty)$ ]];
 
 # Sets the array $service to the command. The service connects as libpq's variables say.
 choose_service() { # NAME [POOL-SIZE-OF-RAILS-OR-SPRING]
-  local gunicorn=(PYTHONPATH="$python_apps" "${GUNICORN:-gunicorn}" --bind 127.0.0.1:0) framework=${1%_*}
+  local gunicorn=(PYTHONPATH="$python_apps" "${GUNICORN:-gunicorn}" --no-control-socket --bind 127.0.0.1:0) framework=${1%_*}
   local java=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC) # these start faster
   service=(env SERVICE="$1")
   case $1 in

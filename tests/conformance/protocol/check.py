@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Tests a library for Idempotency-Key against docs/protocol.md. README.md describes the service.
 
 It prints a line per test. The exit status is 1 if a test fails, and 2 if the tests cannot run.

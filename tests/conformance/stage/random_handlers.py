@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Runs random handlers on a plain connection and behind the stage, and compares what they leave.
 
 A success has the rows and the results of the plain run. Any other response has no rows, except

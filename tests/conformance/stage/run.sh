@@ -12,6 +12,7 @@
 # With INSTALLATION=portable, the database has the SQL-only installation.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/conformance/side_by_side.sh
+install_python_packages
 here=tests/conformance/stage
 protocol=tests/conformance/protocol
 export PYTHONPATH=$protocol PYTHONDONTWRITEBYTECODE=1

@@ -3,6 +3,7 @@
 # Usage: conformance.sh [TEST...]
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/citus/cluster.sh
+install_python_packages
 program=tests/conformance/protocol
 export PYTHONDONTWRITEBYTECODE=1
 

@@ -3,6 +3,7 @@
 # HISTORIES_SECONDS=N is how long each history takes at least.
 . "$(dirname "$0")/../../support/lib.sh"
 . tests/operations/citus/cluster.sh
+install_python_packages
 export PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=tests/conformance/protocol:tests/support
 principal=01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa # as in tests/histories/handlers.py
 
@@ -89,7 +90,7 @@ test_that 'a success takes effect if the worker dies between the two phases' kil
 history() { # DATABASE OPTIONS COMMAND...
   local file=$work/$1.jsonl options
   read -ra options <<<"$2"
-  PGDATABASE=$1 /usr/bin/python3 tests/histories/record.py --citus "${options[@]}" "$file" "${HISTORIES_SECONDS:-1}" "$work" "${@:3}" ||
+  PGDATABASE=$1 python3 tests/histories/record.py --citus "${options[@]}" "$file" "${HISTORIES_SECONDS:-1}" "$work" "${@:3}" ||
     not_ok "$1 was recorded"
   test_that "$1: no key has two effects, and all responses make sense" tests/histories/judge.py "$file"
   test_that "$1: planted faults are found" tests/histories/planted.py "$file"

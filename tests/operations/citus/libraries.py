@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """The conformance program, with the tests in which it matters that the rows are on workers.
 
 It takes the arguments of check.py, and adds this selection unless they name a rule.

@@ -7,6 +7,7 @@
 . tests/conformance/apps/services.sh
 . tests/operations/citus/cluster.sh
 . tests/libpqxx/compile.sh
+install_python_packages
 protocol=tests/conformance/protocol
 export PYTHONPATH=$protocol PYTHONDONTWRITEBYTECODE=1
 

@@ -6,6 +6,7 @@ here=$(dirname "$(realpath "$0")")
 [ -z "${CITUS:-}" ] || exec "$here/../citus.sh"
 . "$here/../../support/lib.sh"
 . "$here/cluster.sh"
+install_python_packages
 if ! has_citus; then
   trap - EXIT && rm -rf "$work"
   echo 'usage: make check-citus PG_CONFIG=..., of a server with Citus, or make check-citus CITUS="host=... dbname=... user=..."' >&2
@@ -17,7 +18,7 @@ export BUILD=$build CITUS_PORTS="${ports[coordinator]} ${ports[worker1]} ${ports
 hand_over_to_pytest
 . "$here/installation.sh"
 . "$here/server.sh"
-/usr/bin/python3 -m pytest --verbose tests/operations/citus || failed=1
+python3 -m pytest --verbose tests/operations/citus || failed=1
 new_citus_database existing
 CITUS=$(on coordinator existing) "$here/../citus.sh" || failed=1
 

@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/env python3
 """Two connections of SQLAlchemy that alternate in one request, with writes on workers of Citus.
 
 libpq's variables name its database. It fails if a rule is broken.

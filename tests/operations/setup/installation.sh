@@ -2,6 +2,7 @@
 # Tests of the installation beside an application: its tables, its history, its privileges, and a
 # schema of our own.
 . "$(dirname "$0")/../../support/lib.sh"
+install_python_packages
 
 PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 next=0
@@ -254,7 +255,7 @@ next_database 'CREATE ROLE owner LOGIN' "ALTER DATABASE shop_$((next + 1)) OWNER
 migrations/migrate template >"$work/template.sql"
 test_that the_template_has_one_placeholder [ "$(grep -o @schema@ "$work/template.sql")" = @schema@ ]
 by_driver() { # [ROLE]
-  /usr/bin/python3 - "dbname=$database user=${1:-owner}" "$work/template.sql" <<'PYTHON'
+  python3 - "dbname=$database user=${1:-owner}" "$work/template.sql" <<'PYTHON'
 import sys
 import psycopg
 

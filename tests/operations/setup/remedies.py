@@ -280,7 +280,7 @@ OF_LIBRARIES = {
         "pg_idempotency Begin",
         EMPTY,
         lost="replay monitor",
-        said_by="/usr/bin/python3 -c 'from pg_idempotency._base.installation import script\n"
+        said_by="python3 -c 'from pg_idempotency._base.installation import script\n"
         """print(script("idempotency"))' >install.sql; grep Begin install.sql; ls install.sql""",
         hint="(install.sql)",
         typed_as="$ psql -1 -v ON_ERROR_STOP=1 -f {} " + OWNER,
@@ -289,7 +289,7 @@ OF_LIBRARIES = {
     "no-access": Fault(
         "may not use pg_idempotency",
         f"REVOKE ALL ON {KEYS} FROM shop_app",
-        said_by="/usr/bin/python3 -c 'from pg_idempotency._base.failure import MissingGrant\n"
+        said_by="python3 -c 'from pg_idempotency._base.failure import MissingGrant\n"
         """print(MissingGrant("shop_app", "idempotency", "permission denied"))'""",
         hint="administrator: (.*)",
     ),

@@ -2,6 +2,7 @@
 # All guests share one principal, whose row the foreign key locks. Without that constraint they write no multixacts, their stored keys replay,
 # and no update brings it back.
 . "$(dirname "$0")/lib.sh"
+install_python_packages
 
 foreign_keys="SELECT count(*) FROM pg_constraint WHERE contype = 'f' AND conrelid::regclass::text LIKE 'idempotency_keys%'"
 # The commands of the manual.

@@ -2,6 +2,7 @@
 # A server that runs the last release, which comes from git and is compiled, gets this version. Its
 # keys replay at each stage, and its pooled sessions and its services go on.
 . "$(dirname "$0")/lib.sh"
+install_python_packages
 
 last=$($release versions | grep -vxF "$version" | tail -n 1)
 old=$work/old

@@ -5,6 +5,7 @@
 #
 #   run.sh [VERSION...]   starts only from these releases
 . "$(dirname "$0")/lib.sh"
+install_python_packages
 
 # The update takes the expiry from an open case, which operations.cases tests.
 rows() { # DATABASE

@@ -14,7 +14,7 @@ diagnose_only() { # CHECK OPTION...
 
 # The exit status, and the remedies of a check, as JSON says them.
 of_check() { # CHECK OPTION...
-  diagnose_only "$@" --json | /usr/bin/python3 -c '
+  diagnose_only "$@" --json | python3 -c '
 import json, sys
 findings = [f for f in json.load(sys.stdin)["findings"] if f["check"] == sys.argv[1]]
 assert findings, "the check was not made"

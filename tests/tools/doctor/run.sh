@@ -2,6 +2,7 @@
 # Tests of idempotency-doctor: each fault is made in a real database, the doctor must report it, and the commands that it prints must fix it.
 # The server is this suite's own, since files of the extension are taken away from it.
 . "$(dirname "$0")/../../support/lib.sh"
+install_python_packages
 
 PATH=$("$pg_config" --bindir):$PATH # psql starts three times as fast without the wrapper of Debian
 doctor=$build/idempotency-doctor
@@ -18,4 +19,4 @@ for part in installation bookkeeping configuration running multixacts hashed_key
   # shellcheck disable=SC1090
   . tests/tools/doctor/$part.sh
 done
-/usr/bin/python3 -B -m pytest --verbose tests/tools/doctor || failed=1
+python3 -B -m pytest --verbose tests/tools/doctor || failed=1

@@ -2,5 +2,6 @@
 # Tests idempotency-verify in front of a service that has each fault. Prints a line per test.
 # Its arguments go to pytest.
 . "$(dirname "$0")/../../support/lib.sh"
+install_python_packages
 
-/usr/bin/python3 -B -m pytest --verbose tests/tools/verify "$@" || failed=1
+python3 -B -m pytest --verbose tests/tools/verify "$@" || failed=1
