@@ -40,7 +40,8 @@ NO_KEY = "no key"
 
 
 def command_of(library: str, connections: int, python: str) -> list[str]:
-    gunicorn = [python, "-m", "gunicorn", "--no-control-socket", "--bind=127.0.0.1:0", "--keep-alive=120"]
+    gunicorn = [python, "-m", "gunicorn", "--bind=127.0.0.1:0", "--keep-alive=120"]
+    gunicorn.append("--no-control-socket")
     django = [*gunicorn, "--worker-class=gthread", f"--threads={connections}", "bench_django"]
     express = ["node", f"{APPS}/express.cjs"]
     return {
