@@ -1,4 +1,5 @@
 """Lets pytest FILE also run the tests whose services a script has to build and start."""
+
 from __future__ import annotations
 
 import os

@@ -75,14 +75,12 @@ class Server:
             "WITH added AS (INSERT INTO principals SELECT unnest(%s::uuid[])) SELECT",
             workload.USERS,
         )
-        database.execute(
-            f"""
+        database.execute(f"""
             SELECT idempotency_grant('service');
             GRANT CREATE ON SCHEMA public TO service;
             SET LOCAL ROLE service;
             {workload.TABLES}
-            ANALYZE products, discounts, taxes, suppliers, stock"""
-        )
+            ANALYZE products, discounts, taxes, suppliers, stock""")
         return database
 
     def configure(self, setting: str, value: str) -> None:

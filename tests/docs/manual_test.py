@@ -1,4 +1,5 @@
 """No example of the manual escapes its test through a label that is missing or used twice."""
+
 import re
 
 import manual

@@ -150,12 +150,10 @@ def a_wrong_key_is_refused() -> None:
 
 @test
 def a_user_who_cannot_be_added_gets_no_success() -> None:
-    sql(
-        f"""
+    sql(f"""
         CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
         CREATE TRIGGER skip BEFORE INSERT ON {home()}.principals
-        FOR EACH ROW EXECUTE FUNCTION skip()"""
-    )
+        FOR EACH ROW EXECUTE FUNCTION skip()""")
     response = User().order()
     sql("DROP FUNCTION skip CASCADE")
     assert response.status == 500, response
@@ -281,12 +279,10 @@ def no_token_reaches_the_keys() -> None:
 
 @test
 def the_functions_are_closed_to_others() -> None:
-    functions = sql(
-        """
+    functions = sql("""
         SELECT proconfig, has_function_privilege('public', oid, 'EXECUTE'),
           has_function_privilege('anon', oid, 'EXECUTE')
-        FROM pg_proc WHERE pronamespace = 'keyed'::regnamespace"""
-    )
+        FROM pg_proc WHERE pronamespace = 'keyed'::regnamespace""")
     assert functions == [([f"search_path={home()}, pg_temp"], False, False)] * 2, functions
 
 

@@ -57,14 +57,12 @@ def request(
             for setting in settings.items():
                 connection.execute("SELECT set_config(%s, %s, true)", setting)
             # The statement that makes the body also reads the status and the headers.
-            ((body, status, headers),) = connection.execute(
-                f"""
+            ((body, status, headers),) = connection.execute(f"""
                 WITH source AS (SELECT {expression} AS result)
                 SELECT coalesce(json_agg(result) -> 0, 'null')::text,
                   nullif(current_setting('response.status', true), ''),
                   nullif(current_setting('response.headers', true), '')
-                FROM source"""
-            )
+                FROM source""")
             before_commit()
     except psycopg.Error as error:
         if error.sqlstate is None:

@@ -307,9 +307,7 @@ def test_job_with_sqlalchemy_needs_autocommit(shop_with_expired_key: Shop) -> No
         "    connection.exec_driver_sql({!r})\n"
     )
     shop.write("job.py", job.format("", code("packages-cleanup")))
-    assert "invalid transaction termination" in shop.shell(
-        "shop_cleaner", "python3 job.py", 1
-    )
+    assert "invalid transaction termination" in shop.shell("shop_cleaner", "python3 job.py", 1)
     assert keys(shop) == 1
     shop.write("job.py", job.format(code("isolation_level='AUTOCOMMIT'"), code("packages-cleanup")))
     shop.shell("shop_cleaner", "python3 job.py")

@@ -1,4 +1,5 @@
 """Runs the program of a recipe."""
+
 import json
 import os
 import pathlib

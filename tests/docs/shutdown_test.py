@@ -2,6 +2,7 @@
 
 Select services with -k.
 """
+
 import base64
 import contextlib
 import os

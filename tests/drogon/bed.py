@@ -1,4 +1,5 @@
 """Starts the programs under test, and a proxy between them and PostgreSQL."""
+
 import contextlib
 import os
 import socket

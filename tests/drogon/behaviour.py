@@ -2,6 +2,7 @@
 
 The server's messages are German, so no test can pass by reading one.
 """
+
 import contextlib
 from collections.abc import Callable, Iterator
 

@@ -2,6 +2,7 @@
 
 Else the request commits nothing.
 """
+
 import collections
 import contextlib
 import itertools

@@ -1,4 +1,5 @@
 """Middlewares and streams, which Drogon 1.9.0 does not have. The service has request streams on."""
+
 import contextlib
 import http.client
 from collections.abc import Callable

@@ -1,4 +1,5 @@
 """What is special about own commits on Drogon. The conformance program has the rest."""
+
 from collections.abc import Callable
 from typing import Literal
 

@@ -3,6 +3,7 @@
 
 inside.sh prepares the server.
 """
+
 import argparse
 import contextlib
 import functools

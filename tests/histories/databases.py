@@ -1,4 +1,5 @@
 """The databases of a history, and the accidents that they have."""
+
 import abc
 import contextlib
 import functools
@@ -51,10 +52,8 @@ class Database(abc.ABC):
                 wait.pause(0.05)
 
     def end_session(self) -> None:
-        self.execute(
-            f"""SELECT pg_terminate_backend(pid) FROM {OTHER_SESSIONS} AND state <> 'idle'
-                ORDER BY random() LIMIT 1"""
-        )
+        self.execute(f"""SELECT pg_terminate_backend(pid) FROM {OTHER_SESSIONS} AND state <> 'idle'
+                ORDER BY random() LIMIT 1""")
 
     def vacuum(self) -> None:
         self.execute("VACUUM idempotency_keys", "VACUUM orders")

@@ -1,4 +1,5 @@
 """The handlers of a history, as scripts for the services of tests/conformance/protocol."""
+
 import json
 import random
 import uuid

@@ -17,6 +17,7 @@ A service that refuses everything would keep these rules. So after a failover, i
 progress: the probes, which are orders with new keys, have to end with a row of successes in time.
 And a key that is retried after the last fault has to get a final response.
 """
+
 import argparse
 import collections
 import json

@@ -2,6 +2,7 @@
 """Plants faults into a history that is right, one at a time, and shows that the judge finds each
 one: planted.py FILE
 """
+
 import copy
 import json
 import sys

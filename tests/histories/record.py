@@ -15,6 +15,7 @@ their clusters. With --proxy, connections are cut in the middle of a message, an
 silent behind that proxy, and another one turns read-only. In one transaction, each key is retried
 once more after the last fault.
 """
+
 import argparse
 import collections
 import functools

@@ -1,4 +1,5 @@
 """The two ways in which a client sends an order: to the SQL functions, or to a service."""
+
 import http.client
 import json
 import os

@@ -3,6 +3,7 @@
 
 Lines that begin with @@ separate the changes. The old text of each has to occur exactly once.
 """
+
 import re
 import sys
 from pathlib import Path

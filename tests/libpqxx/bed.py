@@ -1,4 +1,5 @@
 """Starts service.cpp, and reads the tables of setup.sql."""
+
 import contextlib
 import os
 import subprocess

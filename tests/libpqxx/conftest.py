@@ -1,4 +1,5 @@
 """A service behind a proxy for each file of tests. run.sh sets the environment."""
+
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,5 @@
 """Tests deferred constraints in databases that have none at first. run.sh sets the environment."""
+
 import contextlib
 import subprocess
 from collections.abc import Iterator

@@ -1,4 +1,5 @@
 """Tests the driver for libpqxx where the conformance program ends. run.sh sets the environment."""
+
 import gzip
 import json
 import os
@@ -379,10 +380,8 @@ def test_role_of_a_nontransaction_holds_for_its_deferred_triggers(t: Trial) -> N
 
 
 def test_timeout_of_a_nontransaction_ends_before_the_response_is_stored(t: Trial) -> None:
-    t.rival.execute(
-        """CREATE TRIGGER require_no_timeout AFTER UPDATE ON idempotency_keys
-           FOR EACH ROW EXECUTE FUNCTION other.require_no_timeout()"""
-    )
+    t.rival.execute("""CREATE TRIGGER require_no_timeout AFTER UPDATE ON idempotency_keys
+           FOR EACH ROW EXECUTE FUNCTION other.require_no_timeout()""")
     t.rival.commit()
     response = t.post(script(block("nontransaction", sql("SET LOCAL statement_timeout = '1h'"))))
     t.rival.execute("DROP TRIGGER require_no_timeout ON idempotency_keys")

@@ -1,4 +1,5 @@
 """A key does not change what the handlers of an existing service can do."""
+
 from pathlib import Path
 from typing import Any
 

@@ -1,4 +1,5 @@
 """Tests a protected route between the hooks of cpp-httplib. run.sh sets the environment."""
+
 import json
 from collections.abc import Callable
 

@@ -1,4 +1,5 @@
 """The mistakes that a newcomer makes get a log line that names them, and reveals no password."""
+
 from pathlib import Path
 
 import pytest

@@ -2,6 +2,7 @@
 
 The fingerprint does not cover the script, so a retry can have another one.
 """
+
 import contextlib
 import os
 import subprocess

@@ -1,4 +1,5 @@
 """Tests the prepared statements of the driver. run.sh sets the environment."""
+
 import os
 import subprocess
 from pathlib import Path

@@ -1,4 +1,5 @@
 """Makes random handlers for service.cpp. The same seed gives the same handler."""
+
 import random
 
 from script import JSON, THROW, Action, action, hook, script, sql, write

@@ -69,10 +69,8 @@ def days_left(shop: Shop, claim: Any) -> int | None:
 
 
 def let_pass(shop: Shop, interval: str) -> None:
-    shop.sql(
-        f"""UPDATE idempotency_keys SET created_at = created_at - interval '{interval}',
-        expires_at = expires_at - interval '{interval}'"""
-    )
+    shop.sql(f"""UPDATE idempotency_keys SET created_at = created_at - interval '{interval}',
+        expires_at = expires_at - interval '{interval}'""")
 
 
 def test_only_cases_outlive_the_cleanup(shop: Shop) -> None:
@@ -162,8 +160,7 @@ def test_a_mark_that_is_taken_back_lets_the_key_expire(shop: Shop) -> None:
 
 def test_cases_do_not_crowd_responses_out_of_the_search_for_secrets(shop: Shop) -> None:
     fail(shop)
-    shop.sql(
-        """ALTER TABLE idempotency_keys SET (fillfactor = 10);
+    shop.sql("""ALTER TABLE idempotency_keys SET (fillfactor = 10);
         INSERT INTO idempotency_keys
         SELECT principal_id, gen_random_uuid(), repeat('a', 700), request_sha256, state,
           response_status, response_body, resource_id, created_at, expires_at
@@ -171,8 +168,7 @@ def test_cases_do_not_crowd_responses_out_of_the_search_for_secrets(shop: Shop) 
         INSERT INTO idempotency_keys
         SELECT id, gen_random_uuid(), 'login' || n, '', 'completed', 200,
           '{"access_token": "k8Jw3nQx7Lp2Vb9Zr4Tm6Yc1Hd5Fs0Ga"}', NULL, now(), now() + '1 day'
-        FROM principals, generate_series(1, 5) AS n"""
-    )
+        FROM principals, generate_series(1, 5) AS n""")
     found = "SELECT count(*) FROM idempotency_stored_secrets(100) WHERE action LIKE 'login%'"
     assert shop.sql(found) == 5
 
@@ -262,12 +258,10 @@ def partitioned(server: str) -> Shop:
     shop = Shop(server)
     shop.migrate("extension")
     shop.migrate("up", "migrations/partitioned")
-    shop.sql(
-        f"""DROP TABLE idempotency_keys_first;
+    shop.sql(f"""DROP TABLE idempotency_keys_first;
         CREATE TABLE idempotency_keys_past PARTITION OF idempotency_keys
         FOR VALUES FROM ('{new_key(20)}') TO ('{new_key(5)}');
-        ALTER TABLE idempotency_keys_past OWNER TO idempotency_owner"""
-    )
+        ALTER TABLE idempotency_keys_past OWNER TO idempotency_owner""")
     return shop
 
 
@@ -299,11 +293,9 @@ def test_the_cleanup_moves_cases_out_of_an_old_partition(partitioned: Shop) -> N
 
 def test_more_than_100_cases_keep_their_partition(partitioned: Shop) -> None:
     fail(partitioned, days_ago=10)
-    partitioned.sql(
-        """INSERT INTO idempotency_keys_past
+    partitioned.sql("""INSERT INTO idempotency_keys_past
         SELECT principal_id, (left(key::text, 24) || lpad(n::text, 12, '0'))::uuid, action,
           request_sha256, state, response_status, response_body, resource_id, created_at, expires_at
-        FROM idempotency_keys_past, generate_series(1, 100) AS n"""
-    )
+        FROM idempotency_keys_past, generate_series(1, 100) AS n""")
     clean_up_twice(partitioned)
     assert partitioned.sql("SELECT count(*) FROM idempotency_keys_past") == 101

@@ -201,8 +201,7 @@ def test_the_cleanup_waits_longer_only_for_the_partition_that_is_needed_next(
     run("migrations/migrate", "up", database.conninfo("postgres"))
     run("migrations/migrate", "up", database.conninfo("postgres"), "migrations/partitioned")
     session = database.connect()
-    session.execute(
-        """
+    session.execute("""
         DROP TABLE idempotency_keys_first;
         CREATE TABLE waits (n integer GENERATED ALWAYS AS IDENTITY, timeout text);
         GRANT INSERT ON waits TO idempotency_owner;
@@ -214,8 +213,7 @@ def test_the_cleanup_waits_longer_only_for_the_partition_that_is_needed_next(
         CREATE EVENT TRIGGER attach ON ddl_command_start WHEN TAG IN ('ALTER TABLE')
         EXECUTE FUNCTION note_wait();
         SET idempotency.partition_interval = '1d';
-        SET idempotency.wait_timeout = '1500ms'"""
-    )
+        SET idempotency.wait_timeout = '1500ms'""")
     session.execute("CALL idempotency_cleanup()")
     waits = value(session, "SELECT array_agg(timeout ORDER BY n) FROM waits")
     assert waits == ["750ms", "750ms", "50ms", "50ms"]
@@ -223,12 +221,10 @@ def test_the_cleanup_waits_longer_only_for_the_partition_that_is_needed_next(
 
 def test_a_parallel_query_that_loads_the_library_keeps_the_settings(database: Database) -> None:
     run("migrations/migrate", "up", database.conninfo("postgres"))
-    database.connect().execute(
-        """SELECT idempotency_configure('key_ttl', '30 days');
+    database.connect().execute("""SELECT idempotency_configure('key_ttl', '30 days');
         CREATE TABLE orders WITH (parallel_workers = 2) AS SELECT generate_series(1, 1000) AS id;
         CREATE FUNCTION key_of(id integer) RETURNS uuid LANGUAGE plpgsql STABLE PARALLEL SAFE
-        AS 'BEGIN RETURN idempotency_key(id::text); END'"""
-    )
+        AS 'BEGIN RETURN idempotency_key(id::text); END'""")
     session = database.connect(options="-c parallel_setup_cost=0")
     query = "SELECT key_of(max(id)) FROM orders"
     assert "Gather" in str(session.execute(f"EXPLAIN {query}").fetchall())

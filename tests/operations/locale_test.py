@@ -187,11 +187,9 @@ with engine.begin() as connection:
 def test_python_takes_no_notice_for_a_warning(server: str) -> None:
     conninfo = new_database(server)
     with psycopg.connect(conninfo) as session:
-        session.execute(
-            """CREATE FUNCTION announce() RETURNS event_trigger LANGUAGE plpgsql
+        session.execute("""CREATE FUNCTION announce() RETURNS event_trigger LANGUAGE plpgsql
                AS $$ BEGIN RAISE NOTICE 'harmless'; RAISE WARNING 'serious'; END $$;
-               CREATE EVENT TRIGGER announce ON ddl_command_end EXECUTE FUNCTION announce()"""
-        )
+               CREATE EVENT TRIGGER announce ON ddl_command_end EXECUTE FUNCTION announce()""")
     command = [sys.executable, "-B", "-c", INSTALL_WITH_PSYCOPG_2, conninfo]
     done = subprocess.run(command, cwd=ROOT / "client/python", capture_output=True, text=True)
     assert "serious" in done.stderr and "harmless" not in done.stderr

@@ -253,8 +253,7 @@ def test_a_session_keeps_no_plan_of_a_past_interval(partitioned: Session) -> Non
 @pytest.mark.parametrize("fails", [False, True])
 def test_the_interval_can_end_while_its_plan_runs(partitioned: Session, fails: bool) -> None:
     outer, inner = new_key(partitioned), new_key(partitioned)
-    partitioned.execute(
-        f"""CREATE FUNCTION nest() RETURNS trigger LANGUAGE plpgsql AS $$
+    partitioned.execute(f"""CREATE FUNCTION nest() RETURNS trigger LANGUAGE plpgsql AS $$
         BEGIN
           IF new.key = '{outer}' AND new.state = 'completed' THEN
             SET LOCAL idempotency.partition_interval = '1s';
@@ -263,8 +262,7 @@ def test_the_interval_can_end_while_its_plan_runs(partitioned: Session, fails: b
             ASSERT NOT {fails};
           END IF;
           RETURN new;
-        END $$; {TRIGGER.format("idempotency_keys", "nest")}"""
-    )
+        END $$; {TRIGGER.format("idempotency_keys", "nest")}""")
     if fails:
         with pytest.raises(psycopg.errors.AssertFailure):
             request(partitioned, outer)

@@ -127,13 +127,11 @@ def test_a_stored_value_outlasts_rollbacks_and_resets(copy: Shop) -> None:
 
 
 def test_reading_needs_no_privilege_and_works_in_parallel(copy: Shop) -> None:
-    copy.sql(
-        """REVOKE ALL ON idempotency_settings FROM PUBLIC, pg_database_owner;
+    copy.sql("""REVOKE ALL ON idempotency_settings FROM PUBLIC, pg_database_owner;
         CREATE TABLE orders WITH (parallel_workers = 2) AS SELECT generate_series(1, 1000) AS id;
         GRANT SELECT ON orders TO PUBLIC;
         CREATE FUNCTION ttl(integer) RETURNS text LANGUAGE plpgsql PARALLEL SAFE COST 1000
-        AS $$BEGIN RETURN idempotency_setting('key_ttl'); END$$"""
-    )
+        AS $$BEGIN RETURN idempotency_setting('key_ttl'); END$$""")
     options = "-c parallel_setup_cost=0 -c parallel_leader_participation=off"
     with copy.connect(copy.name, options) as session:
         session.execute("BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY")
@@ -141,10 +139,8 @@ def test_reading_needs_no_privilege_and_works_in_parallel(copy: Shop) -> None:
 
 
 def test_configure_cures_a_wrong_value_in_the_table(copy: Shop) -> None:
-    copy.sql(
-        """UPDATE idempotency_settings SET value = 'soon';
-        INSERT INTO idempotency_settings VALUES ('of_another_version', '1')"""
-    )
+    copy.sql("""UPDATE idempotency_settings SET value = 'soon';
+        INSERT INTO idempotency_settings VALUES ('of_another_version', '1')""")
     with pytest.raises(errors.InvalidParameterValue):
         copy.sql(TTL)
     copy.configure("key_ttl", "7 days")
@@ -177,10 +173,8 @@ def test_the_update_copies_the_settings_and_publishes_nothing(shop: Shop) -> Non
     shop.sql("CREATE PUBLICATION everything FOR ALL TABLES")
     shop.sql("SELECT pg_create_logical_replication_slot('subscriber', 'pgoutput')")
     shop.sql(UPDATE)
-    assert not shop.sql(
-        """SELECT count(*) FROM pg_logical_slot_get_binary_changes(
-          'subscriber', NULL, NULL, 'proto_version', '1', 'publication_names', 'everything')"""
-    )
+    assert not shop.sql("""SELECT count(*) FROM pg_logical_slot_get_binary_changes(
+          'subscriber', NULL, NULL, 'proto_version', '1', 'publication_names', 'everything')""")
     shop.sql("SELECT pg_drop_replication_slot('subscriber')")
     assert shop.sql("SHOW idempotency.key_ttl") == "30 days"
     assert restore_of(shop).sql(TTL) == "30 days"

@@ -1,4 +1,5 @@
 """A Django project in one file, with one keyed route: python django_project.py runserver."""
+
 import json
 import sys
 

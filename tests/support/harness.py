@@ -1,4 +1,5 @@
 """What the tests in Python share: a PostgreSQL server of their own, and waiting with a deadline."""
+
 from __future__ import annotations
 
 import contextlib

@@ -22,6 +22,7 @@ Tests in Python import this module. The others run one of these commands:
     manual.py sentences PAGE...            each piece of code in a sentence
     manual.py split PAGE FOLDER            writes each part of the page to a file
 """
+
 from __future__ import annotations
 
 import re

@@ -1,4 +1,5 @@
 """The tools do not print the password of a connection string that was typed wrongly."""
+
 import os
 import subprocess
 from pathlib import Path

@@ -1,4 +1,5 @@
 """The compiler refuses an adapter that would keep a reference to a temporary."""
+
 import os
 import re
 import subprocess

@@ -2,6 +2,7 @@
 
 It shares nothing with client/core. The vectors and the differential test take their results here.
 """
+
 from __future__ import annotations
 
 import collections

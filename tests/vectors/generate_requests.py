@@ -3,6 +3,7 @@
 
 The results come from covered_body.py. With --check, the file has to be up to date.
 """
+
 from __future__ import annotations
 
 import json

@@ -3,6 +3,7 @@
 That protocol has other names for the errors and headers, and a key counts for one path only. So
 read_key makes a UUID of the path and the key, and rename translates the response.
 """
+
 from __future__ import annotations
 
 import json

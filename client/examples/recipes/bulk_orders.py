@@ -3,6 +3,7 @@
 The error for a wrong item is stored too, so a corrected item needs a new key.
 Add your authentication, and give each partner a principal.
 """
+
 from __future__ import annotations
 
 import json

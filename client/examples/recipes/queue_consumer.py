@@ -5,6 +5,7 @@ group would skip each message that the first one has handled.
 
 docs/messages.md explains the SQL, and says what the id is in other brokers.
 """
+
 import hashlib
 import json
 import os

@@ -2,6 +2,7 @@
 
 docs/messages.md explains the SQL.
 """
+
 from __future__ import annotations
 
 import hashlib

@@ -1,4 +1,5 @@
 """Builds the example on Spring Boot, once for all tests."""
+
 import base64
 import functools
 import shutil

@@ -1,4 +1,5 @@
 """The example on Spring Boot with Spring Security."""
+
 import contextlib
 import re
 import subprocess

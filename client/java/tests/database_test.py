@@ -1,4 +1,5 @@
 """What the filter sends to PostgreSQL, and what it does while PostgreSQL is away."""
+
 import time
 from collections.abc import Iterator
 from pathlib import Path

@@ -2,6 +2,7 @@
 
 Where a key changes the rows, the log must give a remedy, and that remedy must work.
 """
+
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,4 +1,5 @@
 """The filter's canonical JSON agrees with the vectors, an independent reader and PostgreSQL."""
+
 import json
 import math
 import os

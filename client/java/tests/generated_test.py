@@ -3,6 +3,7 @@
 A handler is a list of steps, which GeneratedService.java performs under @IdempotentTransaction.
 GENERATED_SEEDS=17:18 runs only the handler of seed 17, and GENERATED_SEEDS=0:5000 runs many.
 """
+
 import os
 import random
 import re

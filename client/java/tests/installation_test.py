@@ -1,4 +1,5 @@
 """Installs and updates as the README says, on a stock server and without a superuser."""
+
 import contextlib
 import json
 import os

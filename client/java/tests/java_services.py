@@ -1,4 +1,5 @@
 """Starts services in Java for the tests in this folder. run.sh has built them, and a database."""
+
 import contextlib
 import os
 import re

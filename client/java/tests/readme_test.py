@@ -1,4 +1,5 @@
 """The README shows code that the other tests run."""
+
 import re
 import zipfile
 

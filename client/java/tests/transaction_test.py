@@ -2,6 +2,7 @@
 
 Traps.java and Surroundings.java have the handlers.
 """
+
 import hashlib
 import json
 import re

@@ -7,6 +7,7 @@ Build the extension first: make -C extension. Then, in the folder of the package
     pytest tests/test_log.py -k anonymous_key   runs the tests that you name, with all frameworks
     INSTALLATION=portable pytest                uses the SQL-only installation
 """
+
 import collections
 import contextlib
 import functools

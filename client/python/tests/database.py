@@ -1,4 +1,5 @@
 """A look at the database from outside of the service."""
+
 import functools
 import os
 import uuid

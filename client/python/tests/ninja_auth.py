@@ -2,6 +2,7 @@
 
 Debian does not have it, so pytest does not collect this file by itself. tests/versions.sh names it.
 """
+
 import pytest
 from database import effects, insert, new_key, sql, stored_keys
 from django.contrib.auth.models import Group, User

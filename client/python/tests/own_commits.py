@@ -1,4 +1,5 @@
 """Fixtures and questions that the tests of own commits share."""
+
 import contextlib
 import json
 import threading

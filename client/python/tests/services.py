@@ -2,6 +2,7 @@
 
 A handler gets a Context. It returns a Response, or None for a 201.
 """
+
 import asyncio
 import contextlib
 import dataclasses

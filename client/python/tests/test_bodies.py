@@ -1,4 +1,5 @@
 """Bodies that are long, chunked, compressed or deeply nested."""
+
 import asyncio
 import contextlib
 import gzip

@@ -1,4 +1,5 @@
 """The option max_body_values. A conformance rule has each limit with its response."""
+
 import contextlib
 import gzip
 import json

@@ -1,4 +1,5 @@
 """Forms whose key is in a hidden field, in Django and Flask."""
+
 from __future__ import annotations
 
 import io
@@ -67,7 +68,7 @@ def flask_raw() -> str:
 
 
 def log_in(
-    get_response: Callable[[HttpRequest], HttpResponse]
+    get_response: Callable[[HttpRequest], HttpResponse],
 ) -> Callable[[HttpRequest], HttpResponse]:
     def middleware(request: HttpRequest) -> HttpResponse:
         request.user = types.SimpleNamespace(pk=42, is_authenticated=True)

@@ -1,4 +1,5 @@
 """The commit of a handler has the effects of a real one, although it only ends a savepoint."""
+
 import contextlib
 
 import django.db

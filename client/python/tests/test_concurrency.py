@@ -1,4 +1,5 @@
 """Requests at the same time: a retry that waits in the process, and a burst on the default pool."""
+
 import concurrent.futures
 import json
 import threading

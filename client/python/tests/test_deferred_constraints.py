@@ -1,4 +1,5 @@
 """The server checks deferred constraints where the handler would have committed."""
+
 import contextlib
 import functools
 

@@ -1,4 +1,5 @@
 """The transactions and hooks of Django in a keyed request."""
+
 import contextlib
 import io
 

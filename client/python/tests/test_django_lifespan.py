@@ -1,4 +1,5 @@
 """Django has no lifespan, so the package provides one in which a shutdown waits for its threads."""
+
 from __future__ import annotations
 
 import asyncio

@@ -1,4 +1,5 @@
 """Without a key, Django searches its routes once, and builds nothing that it leaves unused."""
+
 from __future__ import annotations
 
 from typing import Any, Callable, Iterator

@@ -1,4 +1,5 @@
 """Views of Django that do something unusual."""
+
 import itertools
 import types
 import uuid

@@ -1,4 +1,5 @@
 """A handler can use the connection of the driver, as the manual of SQLAlchemy shows."""
+
 import asyncio
 import contextlib
 

@@ -1,4 +1,5 @@
 """The events and log lines that an operator's alerts depend on."""
+
 from __future__ import annotations
 
 import contextlib
@@ -49,12 +50,10 @@ def write_and_fail(context: Any) -> None:
 @contextlib.contextmanager
 def failing(operation: str, condition: str = "true") -> Iterator[None]:
     """Makes our statements fail with an error that is not temporary."""
-    sql(
-        f"""CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql
+    sql(f"""CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql
         AS 'BEGIN RAISE ''planned''; END';
         CREATE TRIGGER fail BEFORE {operation} ON idempotency_keys
-        FOR EACH ROW WHEN ({condition}) EXECUTE FUNCTION fail()"""
-    )
+        FOR EACH ROW WHEN ({condition}) EXECUTE FUNCTION fail()""")
     try:
         yield
     finally:

@@ -71,10 +71,8 @@ def stall(proxy: Proxy) -> Iterator[Stall]:
 @pytest.fixture
 def slow_trigger() -> Iterator[None]:
     """A test can create triggers with the function slow()."""
-    sql(
-        f"""CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
-        AS 'BEGIN PERFORM pg_sleep({TIMEOUT + 0.5}); RETURN NEW; END'"""
-    )
+    sql(f"""CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN PERFORM pg_sleep({TIMEOUT + 0.5}); RETURN NEW; END'""")
     yield
     sql("DROP FUNCTION slow CASCADE")
 
@@ -127,10 +125,8 @@ def test_rollback_after_a_replay_has_a_deadline(
 def test_deferred_trigger_of_the_handler_has_no_deadline(
     start_impatient: Start, kind: str, atomic: bool
 ) -> None:
-    sql(
-        """CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON effects
-        INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()"""
-    )
+    sql("""CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON effects
+        INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()""")
     service = start_impatient(kind, atomic=atomic)
     service.handle(write_order)
     assert (service.post().status, effects()) == (201, ["order"])
@@ -198,12 +194,10 @@ def test_cancelled_request_sends_no_cancel_request_to_its_commit(
     monkeypatch.setattr(asyncpg.Connection, "_cancel_current_command", note_cancel)
     service = start("fastapi-async")
     service.handle(lambda context: context.write(new_key()))
-    sql(
-        """CREATE OR REPLACE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+    sql("""CREATE OR REPLACE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
         AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NEW; END';
         CREATE CONSTRAINT TRIGGER slow AFTER UPDATE ON idempotency_keys
-        INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()"""
-    )
+        INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()""")
     rival.execute("SELECT pg_advisory_xact_lock(1)")
     service.wait_for(send_and_cancel())
     rival.connection.rollback()
@@ -232,25 +226,21 @@ def run_with_watchdog(program: str) -> None:
 
 
 def test_frozen_process_gets_time_to_read_its_reply() -> None:
-    run_with_watchdog(
-        """
+    run_with_watchdog("""
         began, is_called = time.monotonic(), threading.Event()
         watchdog.add(is_called.set, 2)
         os.system(f"kill -STOP {os.getpid()}; sleep 2.1; kill -CONT {os.getpid()}")
         is_called.wait()
         assert time.monotonic() - began > 3
-        """
-    )
+        """)
 
 
 def test_tests_that_join_threads_or_run_them_inline_do_not_meet_the_watchdog() -> None:
-    run_with_watchdog(
-        """
+    run_with_watchdog("""
         threading.Thread.start = None
         watchdog.add(print, 3600)
         assert threading.enumerate() == [threading.main_thread()]
-        """
-    )
+        """)
 
 
 def test_longer_command_timeout_wins(start: Start) -> None:

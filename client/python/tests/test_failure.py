@@ -1,4 +1,5 @@
 """The class and the facts of an error tell whether its connection is lost, not its message."""
+
 import psycopg2
 import pytest
 import sqlalchemy.exc

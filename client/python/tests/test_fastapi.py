@@ -1,4 +1,5 @@
 """Coroutines, dependencies and threads of FastAPI."""
+
 import asyncio
 import contextlib
 

@@ -1,4 +1,5 @@
 """FastAPI under a timeout of AnyIO, and on Trio."""
+
 import asyncio
 import threading
 

@@ -1,4 +1,5 @@
 """Endpoints of FastAPI with sessions from dependencies, and tasks in the background."""
+
 import asyncio
 import json
 import os

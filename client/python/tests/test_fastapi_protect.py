@@ -1,4 +1,5 @@
 """protect() serves all routes of an application, and can get the principal from a dependency."""
+
 import asyncio
 import types
 

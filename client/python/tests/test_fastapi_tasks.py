@@ -1,4 +1,5 @@
 """Background tasks of FastAPI, and when dependencies that yield end."""
+
 import inspect
 
 import fastapi

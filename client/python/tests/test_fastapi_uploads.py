@@ -1,4 +1,5 @@
 """With principal=Depends(...), an upload is read only for a user, or if the dependency asks."""
+
 import asyncio
 import contextlib
 from typing import Any, AsyncIterator, Callable

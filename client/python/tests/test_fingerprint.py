@@ -1,4 +1,5 @@
 """The fingerprint of the package, against the vectors and against the C++ code."""
+
 import json
 import os
 import pathlib

@@ -1,4 +1,5 @@
 """In Flask, the decorator idempotent claims the key after a decorator that authenticates."""
+
 import functools
 import types
 

@@ -1,4 +1,5 @@
 """Views of Flask that do something unusual."""
+
 import pytest
 import sqlalchemy
 from database import new_key, sql, take_effects

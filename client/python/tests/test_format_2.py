@@ -2,6 +2,7 @@
 
 Each framework replays them, and finishes their steps.
 """
+
 import pathlib
 import re
 

@@ -1,4 +1,5 @@
 """A row of format 4 can have an empty Content-Type, for a body that had no type."""
+
 import uuid
 
 from database import sql

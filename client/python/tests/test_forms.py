@@ -1,4 +1,5 @@
 """The hidden field with the key of a form."""
+
 import uuid
 from urllib.parse import urlencode
 

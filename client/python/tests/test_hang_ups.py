@@ -1,4 +1,5 @@
 """A client that hangs up on ASGI, and a timeout that responds for a handler."""
+
 import asyncio
 import contextlib
 import contextvars

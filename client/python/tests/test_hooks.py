@@ -1,4 +1,5 @@
 """Functions of on_commit(), and observers."""
+
 import pytest
 from database import effects
 from services import WITH_SQLALCHEMY

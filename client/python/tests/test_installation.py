@@ -1,4 +1,5 @@
 """Databases and drivers that the package cannot use."""
+
 import subprocess
 import sys
 

@@ -1,4 +1,5 @@
 """An advisory lock that the handler releases is held until the request commits."""
+
 import pytest
 from database import effects, fail_with, sql
 from services import WITH_SQLALCHEMY, Response

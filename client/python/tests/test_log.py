@@ -1,4 +1,5 @@
 """Warnings, and texts from clients in the log."""
+
 import pg_idempotency._base.log
 
 

@@ -1,4 +1,5 @@
 """With atomic=False, a handler runs as it would without a key, and no retry repeats its writes."""
+
 # flake8: noqa: F811
 import concurrent.futures
 import contextlib

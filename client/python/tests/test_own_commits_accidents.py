@@ -1,4 +1,5 @@
 """Own commits when a client, a connection or the database fails, and when a handler is slow."""
+
 # flake8: noqa: F811
 import asyncio
 import concurrent.futures

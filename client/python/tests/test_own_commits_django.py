@@ -1,4 +1,5 @@
 """Own commits with the parts of Django: hooks, aliases, threads, cursors and the driver."""
+
 # flake8: noqa: F811
 import contextlib
 import json

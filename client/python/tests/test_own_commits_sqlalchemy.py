@@ -1,4 +1,5 @@
 """Own commits with the parts of SQLAlchemy, Flask and FastAPI."""
+
 # flake8: noqa: F811
 import concurrent.futures
 import contextlib

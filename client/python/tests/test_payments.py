@@ -1,4 +1,5 @@
 """A handler in steps that pays with a card, while its pool has only one connection."""
+
 from __future__ import annotations
 
 import concurrent.futures
@@ -210,10 +211,8 @@ def test_http_exception_of_the_framework_is_stored(service: Any, kind: str) -> N
 def test_expired_key_pays_once(shop: Any, bank: Bank) -> None:
     key = new_key()
     assert_paid_once(shop.post(key), bank)
-    sql(
-        """UPDATE idempotency_keys SET created_at = created_at - interval '2 days',
-                                       expires_at = expires_at - interval '2 days'"""
-    )
+    sql("""UPDATE idempotency_keys SET created_at = created_at - interval '2 days',
+                                       expires_at = expires_at - interval '2 days'""")
     late = shop.post(key)
     assert_paid_once(late, bank)
     assert not late.is_replay

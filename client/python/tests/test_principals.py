@@ -1,4 +1,5 @@
 """The result of principal(), and the row that a new user needs."""
+
 import dataclasses
 import sys
 import types

@@ -1,4 +1,5 @@
 """SQLAlchemy with psycopg 3. That needs SQLAlchemy 2, which versions.sh installs."""
+
 import contextlib
 import importlib
 

@@ -3,6 +3,7 @@
 RANDOM_HANDLERS is the number of programs for all drivers together, and RANDOM_SEED chooses them.
 With RANDOM_SURVEY=yes, the run counts all differences, and does not shrink the first one.
 """
+
 import logging
 import os
 import warnings

@@ -2,6 +2,7 @@
 
 RANDOM_HANDLERS is the number of programs for all drivers together, and RANDOM_SEED chooses them.
 """
+
 import logging
 import os
 import random

@@ -1,4 +1,5 @@
 """The cursor that a handler gets works with the helpers of the driver, and with COPY."""
+
 import contextlib
 import importlib
 

@@ -1,4 +1,5 @@
 """Which responses commit, which are stored, and which are an error."""
+
 import pytest
 from database import effects, new_key, sql, stored_keys
 from django.http import StreamingHttpResponse

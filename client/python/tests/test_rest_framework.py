@@ -1,4 +1,5 @@
 """Django REST framework authenticates in the view, so the middleware has to ask it for the user."""
+
 import json
 import types
 from unittest import mock

@@ -1,4 +1,5 @@
 """Our statements share round trips, and the handler does not notice that."""
+
 import contextlib
 import itertools
 

@@ -1,4 +1,5 @@
 """The options routes, guest, tenant and header, in each framework."""
+
 import datetime
 import json
 import pathlib

@@ -1,4 +1,5 @@
 """Cookies for a retry, rules from a function and current(), with both guarantees."""
+
 import http.cookies
 
 import django.http

@@ -1,6 +1,7 @@
 """A server-side cursor sends a statement with each fetch,
 so it shares the connection for longer.
 """
+
 import contextlib
 
 import django.db

@@ -1,4 +1,5 @@
 """A statement that only sets something, outside of a transaction, lasts for the request."""
+
 import contextlib
 
 import django.db

@@ -1,4 +1,5 @@
 """Sessions and connections of SQLAlchemy that share the connection of a request."""
+
 import contextlib
 import io
 

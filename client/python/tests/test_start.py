@@ -1,4 +1,5 @@
 """The options that a new user has to choose, and the warnings at the start."""
+
 import json
 
 import django.test

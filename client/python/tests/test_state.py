@@ -1,4 +1,5 @@
 """A rollback does not reach the objects that a handler has got from earlier code."""
+
 import types
 
 import flask

@@ -1,4 +1,5 @@
 """The statements that the package sends, as the log of the server shows them."""
+
 import re
 
 import pytest

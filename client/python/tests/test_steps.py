@@ -1,4 +1,5 @@
 """Handlers in steps: names, refusals and hooks."""
+
 import contextlib
 
 import pytest

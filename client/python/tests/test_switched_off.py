@@ -1,4 +1,5 @@
 """Handlers in steps on an excluded route, and without the package."""
+
 from __future__ import annotations
 
 import contextlib

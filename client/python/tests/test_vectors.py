@@ -1,4 +1,5 @@
 """The package follows the shared vectors for keys, forms, SQL texts, responses and the log."""
+
 import json
 import pathlib
 

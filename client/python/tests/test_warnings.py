@@ -2,6 +2,7 @@
 
 Others are with their subject, in test_forms, test_log, test_responses and test_sqlalchemy.
 """
+
 import pathlib
 import uuid
 

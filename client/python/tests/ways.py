@@ -1,4 +1,5 @@
 """The ways in which a handler reaches the database."""
+
 import contextlib
 
 import django.db

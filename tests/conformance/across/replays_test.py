@@ -1,4 +1,5 @@
 """A request that one library has answered is replayed by each other one. run.sh starts them."""
+
 import contextlib
 import itertools
 import json

@@ -2,6 +2,7 @@
 
 run.sh starts the service, and names it in SERVICE_URL and SERVICE_LOG.
 """
+
 import contextlib
 import os
 import re

@@ -3,6 +3,7 @@
 
 It prints a line per test. The exit status is 1 if a test fails, and 2 if the tests cannot run.
 """
+
 import argparse
 import contextlib
 import enum

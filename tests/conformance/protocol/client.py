@@ -1,4 +1,5 @@
 """Sends requests to the service under test. It follows no redirect and uses no HTTP proxy."""
+
 import http.client
 import json
 import select

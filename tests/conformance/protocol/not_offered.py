@@ -1,4 +1,5 @@
 """Reads not_offered.ini, which says what each service of this project lacks, and why."""
+
 import configparser
 from collections.abc import Collection
 from pathlib import Path

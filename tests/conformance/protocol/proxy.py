@@ -30,6 +30,7 @@ Proxy and gets one line in response. The program ends with its input.
 
 The function call() makes such a call through the proxy's port. The rules about failovers use it.
 """
+
 from __future__ import annotations
 
 import argparse

@@ -1,4 +1,5 @@
 """Builds the header Script, which tells the handler of the service what to do. See README.md."""
+
 import json
 from collections.abc import Sequence
 from typing import Any
@@ -95,15 +96,11 @@ RANDOM = action("query", "SELECT gen_random_uuid()::text")
 THROW = action("throw")
 READ_ONLY = sql("SET TRANSACTION READ ONLY")
 AS_VISITOR = sql("SET LOCAL ROLE conformance_visitor")
-NOTE_ROLE = sql(
-    """INSERT INTO conformance.effects VALUES (
-         CASE current_user WHEN 'conformance_visitor' THEN 'visitor' ELSE 'service' END)"""
-)
+NOTE_ROLE = sql("""INSERT INTO conformance.effects VALUES (
+         CASE current_user WHEN 'conformance_visitor' THEN 'visitor' ELSE 'service' END)""")
 # Its row says whether the search_path has been set to the schema conformance.
 # Citus 13.2 fails on the shorter form, CASE value WHEN.
-NOTE_PATH = sql(
-    """INSERT INTO conformance.effects VALUES (
-         CASE WHEN current_setting('search_path') = 'conformance' THEN 'local' ELSE 'usual' END)"""
-)
+NOTE_PATH = sql("""INSERT INTO conformance.effects VALUES (
+         CASE WHEN current_setting('search_path') = 'conformance' THEN 'local' ELSE 'usual' END)""")
 # Each run of this handler has an effect, and a response of its own.
 ORDER = script(COUNT, write(), RANDOM)

@@ -1,4 +1,5 @@
 """The tools of a test: a user and a key of its own, requests, and a view of the database."""
+
 import collections
 import contextlib
 import json

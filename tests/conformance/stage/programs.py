@@ -1,4 +1,5 @@
 """Makes a random handler from a seed. Its actions are those of service.cpp."""
+
 import random
 
 from script import HTML, JSON, THROW, Action, Headers, action, at_commit, failure, hook, insert, sql

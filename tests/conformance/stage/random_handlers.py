@@ -4,6 +4,7 @@
 A success has the rows and the results of the plain run. Any other response has no rows, except
 those of finished steps. A retry changes nothing, and no transaction or lock stays behind.
 """
+
 import argparse
 import collections
 import json

@@ -1,6 +1,7 @@
 """Prints the key that a handler in Python sends to a payment provider, for each Idempotency-Key in
 the arguments.
 """
+
 import sys
 
 from flask import Flask, request

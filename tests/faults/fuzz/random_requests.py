@@ -3,6 +3,7 @@
 
 It writes their vectors, and has the unit tests read them.
 """
+
 from __future__ import annotations
 
 import argparse

@@ -1,4 +1,5 @@
 """Redirects, forms, uploads and steps in Flask."""
+
 from flask import Flask, Response, render_template_string, request
 from pg_idempotency import forms, in_steps
 from pg_idempotency.flask import idempotency

@@ -1,4 +1,5 @@
 """Tenants, guests, binary bodies, forms, uploads and steps in Flask."""
+
 from flask import Flask, Response, request
 from pg_idempotency import in_steps
 from pg_idempotency.flask import idempotency

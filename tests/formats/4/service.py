@@ -1,4 +1,5 @@
 """Own commits, replayed cookies and temporary statuses in Flask."""
+
 from typing import Any
 
 from flask import Flask, Response, request

@@ -1,4 +1,5 @@
 """The option key_format and the decorator idempotent in Flask."""
+
 from flask import Flask, Response, request
 from pg_idempotency import current
 from pg_idempotency.flask import idempotency, idempotent

@@ -1,4 +1,5 @@
 """A Flask service with own commits, which writes and then sends the status in the header Reply."""
+
 from flask import Flask, request
 from pg_idempotency.flask import idempotency
 from sqlalchemy import create_engine, text

@@ -1,4 +1,5 @@
 """A refund with own commits in Flask, and a route with which an operator resolves its key."""
+
 from flask import Flask, request
 from pg_idempotency.flask import idempotency
 from sqlalchemy import create_engine, text

@@ -25,14 +25,12 @@ def add_partitions(shop: Shop) -> None:
 
 
 def test_migration_and_its_rollback_keep_the_owner_and_the_grants(shop: Shop) -> None:
-    shop.sql(
-        """CREATE ROLE analyst LOGIN;
+    shop.sql("""CREATE ROLE analyst LOGIN;
         CREATE ROLE backup LOGIN;
         GRANT SELECT ON ALL TABLES IN SCHEMA public TO backup;
         GRANT SELECT (action) ON idempotency_keys TO analyst;
         ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO analyst;
-        ALTER DEFAULT PRIVILEGES FOR ROLE idempotency_owner GRANT ALL ON TABLES TO analyst"""
-    )
+        ALTER DEFAULT PRIVILEGES FOR ROLE idempotency_owner GRANT ALL ON TABLES TO analyst""")
     before = shop.state()
 
     shop.migrate("up", FOLDER)
@@ -48,11 +46,9 @@ def test_migration_and_its_rollback_keep_the_owner_and_the_grants(shop: Shop) ->
 
 
 def test_migration_and_its_rollback_keep_the_policies(shop: Shop) -> None:
-    shop.sql(
-        """ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY;
+    shop.sql("""ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY;
         CREATE POLICY own_keys ON idempotency_keys USING (EXISTS (
-          SELECT WHERE principal_id = nullif(current_setting('app.principal', true), '')::uuid))"""
-    )
+          SELECT WHERE principal_id = nullif(current_setting('app.principal', true), '')::uuid))""")
     query = "SELECT * FROM pg_policies WHERE tablename = 'idempotency_keys'"
     policies = shop.sql(query)
     for verb in "up", "down":

@@ -68,14 +68,12 @@ def test_member_loses_no_request_during_the_update(server: Server, installation:
 @both_installations
 def test_members_keep_exactly_what_their_groups_had(server: Server, installation: str) -> None:
     shop = old_shop(server, installation)
-    shop.sql(
-        """CREATE ROLE cleaner LOGIN IN ROLE idempotency_worker;
+    shop.sql("""CREATE ROLE cleaner LOGIN IN ROLE idempotency_worker;
         CREATE ROLE tenants IN ROLE idempotency_app;
         CREATE ROLE tenant LOGIN IN ROLE tenants;
         REVOKE EXECUTE ON FUNCTION idempotency_resolve FROM idempotency_app;
         REVOKE SELECT ON idempotency_keys FROM idempotency_worker;
-        GRANT SELECT (expires_at) ON idempotency_keys TO idempotency_worker"""
-    )
+        GRANT SELECT (expires_at) ON idempotency_keys TO idempotency_worker""")
 
     update(shop, installation)
 
@@ -187,12 +185,10 @@ def test_too_many_members_need_a_group_of_the_user(server: Server) -> None:
 @both_installations
 def test_policies_follow_the_members(server: Server, installation: str) -> None:
     shop = old_shop(server, installation)
-    shop.sql(
-        f"""CREATE ROLE cleaner LOGIN IN ROLE idempotency_worker;
+    shop.sql(f"""CREATE ROLE cleaner LOGIN IN ROLE idempotency_worker;
         ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
         CREATE POLICY own_keys ON idempotency_keys TO idempotency_app USING ({OWN_KEYS});
-        CREATE POLICY all_keys ON idempotency_keys FOR SELECT TO idempotency_worker USING (true)"""
-    )
+        CREATE POLICY all_keys ON idempotency_keys FOR SELECT TO idempotency_worker USING (true)""")
 
     update(shop, installation)
 

@@ -3,6 +3,7 @@
 
 It takes the arguments of check.py, and adds this selection unless they name a rule.
 """
+
 import sys
 
 import check

@@ -3,6 +3,7 @@
 
 libpq's variables name its database. It fails if a rule is broken.
 """
+
 import uuid
 
 from flask import Flask

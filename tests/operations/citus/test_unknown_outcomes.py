@@ -256,11 +256,9 @@ def test_pattern_spares_a_harmless_route_on_all_workers(
     for number, user in enumerate(USERS):
         is_secret = number % 2 == 0
         write_and_end(session, f"another {user}", 201, b'{"token": "abc"}' if is_secret else b"{}")
-    session.execute(
-        """UPDATE idempotency_keys
+    session.execute("""UPDATE idempotency_keys
         SET action = CASE WHEN response_body ? 'token' THEN 'POST /a/w9' ELSE 'POST /a/17' END
-        WHERE response_status = 201"""
-    )
+        WHERE response_status = 201""")
     with session_of(distributed, "service") as operator:
         assert row(operator, "SELECT idempotency_remove_secrets('POST /a/*')") == (len(USERS) // 2,)
     assert row(session, "SELECT count(action) FROM idempotency_stored_secrets()") == (0,)

@@ -77,13 +77,11 @@ def follow_warning(check: str, text: str) -> None:
 
 
 def record_run(status: str = "succeeded", ago: str = "0", message: str = "") -> None:
-    in_postgres(
-        f"""INSERT INTO cron.job_run_details
+    in_postgres(f"""INSERT INTO cron.job_run_details
           (runid, jobid, database, username, command, status, return_message, start_time, end_time)
         SELECT nextval('cron.runid_seq'), jobid, database, username, command, '{status}',
           '{message}', now() - interval '{ago}', now() - interval '{ago}'
-        FROM cron.job"""
-    )
+        FROM cron.job""")
 
 
 def schedule(role: str, when: str = "0 3 * * *", command: str = CLEANUP) -> None:
@@ -130,13 +128,11 @@ def server() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def empty_shop() -> None:
-    in_postgres(
-        """TRUNCATE cron.job, cron.job_run_details;
+    in_postgres("""TRUNCATE cron.job, cron.job_run_details;
         DROP DATABASE IF EXISTS shop;
         SELECT 'DROP OWNED BY ' || rolname, 'DROP ROLE ' || rolname
         FROM pg_roles WHERE rolname LIKE 'shop_cleaner%' \\gexec
-        CREATE DATABASE shop OWNER shop_owner"""
-    )
+        CREATE DATABASE shop OWNER shop_owner""")
 
 
 def follow_critical(text: str) -> None:
@@ -191,11 +187,9 @@ def test_code_that_is_attached_to_our_table_does_not_run_as_a_superuser() -> Non
         AS $$BEGIN ASSERT CURRENT_USER <> 'admin', 'I am admin'; RETURN true; END$$""",
         "shop_owner",
     )
-    psql(
-        """GRANT CREATE ON SCHEMA public TO idempotency_owner;
+    psql("""GRANT CREATE ON SCHEMA public TO idempotency_owner;
         SET ROLE idempotency_owner;
-        CREATE INDEX ON idempotency_keys (key) WHERE is_safe()"""
-    )
+        CREATE INDEX ON idempotency_keys (key) WHERE is_safe()""")
     assert "I am admin" not in str(findings("", login()))
 
 
@@ -491,13 +485,11 @@ def test_doctor_does_not_wait_for_a_synchronous_standby() -> None:
 
 def test_forced_policies_do_not_hide_expired_keys_from_a_superuser() -> None:
     install("portable", "shop_owner")
-    psql(
-        """INSERT INTO principals VALUES (gen_random_uuid());
+    psql("""INSERT INTO principals VALUES (gen_random_uuid());
         INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, expires_at)
         SELECT id, id, 'a', '', 'completed', now() - interval '1 hour' FROM principals;
         ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-        CREATE POLICY expired_keys ON idempotency_keys TO shop_owner USING (expires_at < now())"""
-    )
+        CREATE POLICY expired_keys ON idempotency_keys TO shop_owner USING (expires_at < now())""")
     [warning] = problems("expired")
     assert "Log in as shop_owner" in warning["remedy"][0]
     psql("\n".join(warning["remedy"]), "shop_owner")

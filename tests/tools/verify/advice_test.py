@@ -1,4 +1,5 @@
 """The warnings against one transaction, and the limits that each report names."""
+
 import pytest
 from tool import warnings_of
 

@@ -1,4 +1,5 @@
 """The setting bookkeeping_tables works behind the proxy, and a retry may repeat a listed row."""
+
 import own_service
 import pytest
 from tool import sql, verdicts_of, warnings_of

@@ -1,4 +1,5 @@
 """The services under test, and the proxy in front of them."""
+
 import subprocess
 import threading
 from collections.abc import Iterator

@@ -1,4 +1,5 @@
 """An application in Django, with its sessions in the database."""
+
 import types
 
 import django

@@ -1,4 +1,5 @@
 """A browser sends no key, so the header of the proxy must not make a form look protected."""
+
 import pytest
 from tool import verdicts_of, warnings_of
 

@@ -1,4 +1,5 @@
 """The verdicts on routes with own commits."""
+
 import own_service
 import pytest
 import requests

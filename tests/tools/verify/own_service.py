@@ -2,6 +2,7 @@
 
 It calls the functions of docs/protocol.md itself, so that it can also leave out the mark.
 """
+
 import contextlib
 import hashlib
 import json

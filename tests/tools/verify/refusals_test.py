@@ -1,4 +1,5 @@
 """A run whose requests were turned away has checked nothing."""
+
 import pytest
 from tool import sql
 

@@ -1,4 +1,5 @@
 """An application with a route for each verdict of idempotency-verify."""
+
 import hashlib
 import threading
 import uuid

@@ -1,4 +1,5 @@
 """A framework saves its session after the handler, outside of the transaction of the key."""
+
 import pytest
 from tool import verdicts_of, warnings_of
 

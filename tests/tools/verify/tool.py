@@ -1,4 +1,5 @@
 """Runs idempotency-verify, and reads its report."""
+
 import contextlib
 import json
 import os

@@ -1,4 +1,5 @@
 """idempotency-verify, between a client and the service of service.py."""
+
 import hashlib
 import json
 import re

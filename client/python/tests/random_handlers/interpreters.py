@@ -1,4 +1,5 @@
 """Runs programs on Django and on SQLAlchemy. It catches every error, and notes it."""
+
 import asyncio
 import contextlib
 import io

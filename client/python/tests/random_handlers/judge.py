@@ -1,4 +1,5 @@
 """Runs a program without the package and behind it, and compares."""
+
 import collections
 import logging
 import os
@@ -45,9 +46,7 @@ ROWS = """SELECT concat_ws(' ', number, parent, settings) FROM {written}
 UNION ALL SELECT 'parent ' || id FROM {parents} ORDER BY 1"""
 TAKE_ROWS = """
 WITH rows AS (DELETE FROM written RETURNING *), ids AS (DELETE FROM parents RETURNING *)
-""" + ROWS.format(
-    written="rows", parents="ids"
-)
+""" + ROWS.format(written="rows", parents="ids")
 
 tally = collections.Counter()
 

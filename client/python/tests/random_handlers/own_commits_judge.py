@@ -1,4 +1,5 @@
 """Judges own commits: a program runs as without a key, and a retry repeats none of its rows."""
+
 import json
 
 import django.db

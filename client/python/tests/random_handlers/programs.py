@@ -1,4 +1,5 @@
 """Generates programs. Each action is a single draw, so they are cheap and shrink well."""
+
 import dataclasses
 
 from hypothesis import strategies

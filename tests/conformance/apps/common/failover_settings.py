@@ -1,4 +1,5 @@
 """What an application does to survive a failover. Only the rules about failovers switch it on."""
+
 import os
 from importlib.metadata import version
 from typing import Any

@@ -1,4 +1,5 @@
 """The tables of the native handlers for SQLAlchemy, and their work in a synchronous session."""
+
 import contextlib
 from pathlib import Path
 

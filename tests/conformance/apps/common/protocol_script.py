@@ -1,4 +1,5 @@
 """The handler of tests/conformance/protocol/README.md, for the services in Python."""
+
 import contextlib
 import contextvars
 import json

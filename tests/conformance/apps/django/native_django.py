@@ -1,4 +1,5 @@
 """The native handlers of the service on Django."""
+
 import contextlib
 import json
 from concurrent.futures import ThreadPoolExecutor

@@ -2,6 +2,7 @@
 
 gunicorn --threads 64 protocol_django:app
 """
+
 import contextlib
 import json
 import os

@@ -1,6 +1,7 @@
 """A site of Django with its own admin pages, a form with a file, and the form of the README.
 Started by tests/conformance/forms.sh, first as `python3 site_django.py` to make its tables.
 """
+
 from __future__ import annotations
 
 import os
@@ -55,12 +56,10 @@ from django.shortcuts import redirect
 from django.template import engines
 from django.urls import path
 
-PAGE = engines["django"].from_string(
-    """<!DOCTYPE html><title>Documents</title>
+PAGE = engines["django"].from_string("""<!DOCTYPE html><title>Documents</title>
 {% for message in messages %}<p class="message">{{ message }}</p>{% endfor %}
 <form method="post" enctype="multipart/form-data" novalidate>\
-{% csrf_token %}{{ form.as_p }}<button>Save</button></form>"""
-)
+{% csrf_token %}{{ form.as_p }}<button>Save</button></form>""")
 
 
 FORM = engines["django"].from_string(manual.example("django-form"))

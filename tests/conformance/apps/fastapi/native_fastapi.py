@@ -1,4 +1,5 @@
 """The native handlers of the service on FastAPI, and the way in which it connects."""
+
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable

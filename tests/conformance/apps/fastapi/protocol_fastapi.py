@@ -2,6 +2,7 @@
 
 gunicorn --worker-class uvicorn.workers.UvicornWorker protocol_fastapi:app
 """
+
 import asyncio
 import contextlib
 
@@ -63,9 +64,9 @@ def around_request(app):
     async def middleware(scope, receive, send):
         responded.set(asyncio.Event())
         statement = dict(scope.get("headers", [])).get(b"prepare", b"").decode()
-        async with prepared_connection(
-            statement
-        ) if statement else contextlib.nullcontext() as early:
+        async with (
+            prepared_connection(statement) if statement else contextlib.nullcontext()
+        ) as early:
             await app(scope | {"prepared": early}, receive, send)
         responded.get().set()
 

@@ -1,4 +1,5 @@
 """The native handlers of the service on Flask, and the form for ../../forms.sh."""
+
 import os
 from concurrent.futures import ThreadPoolExecutor
 

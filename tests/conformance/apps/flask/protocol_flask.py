@@ -2,6 +2,7 @@
 
 gunicorn --threads 64 protocol_flask:app
 """
+
 import failover_settings
 import flask
 import monitoring

@@ -1,4 +1,5 @@
 """What is special to the middleware for net/http. run.sh runs this beside middleware_test.py."""
+
 from middleware_test import trial  # noqa: F401 (a fixture)
 from proxy import LOSE_END
 from rules.own_commits import OWN, expect_retry_runs

@@ -1,4 +1,5 @@
 """Long bodies and fingerprints in client/java. The handlers are in ServletFeatures.java."""
+
 import hashlib
 import json
 from pathlib import Path

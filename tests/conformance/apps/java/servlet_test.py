@@ -2,6 +2,7 @@
 
 run.sh runs this beside middleware_test.py. The handlers are in ServletFeatures.java.
 """
+
 import http.client
 from typing import Any
 

@@ -1,4 +1,5 @@
 """The servlet filter before Spring MVC. The controllers are in SpringRoutes.java."""
+
 import http.client
 
 import pytest

@@ -1,4 +1,5 @@
 """The list of all tests. Each module of this package adds those of one part of docs/protocol.md."""
+
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass

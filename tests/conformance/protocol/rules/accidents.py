@@ -1,4 +1,5 @@
 """Killed sessions, lost replies, a real deadlock, and many copies of one request."""
+
 from proxy import LOSE_REPLY
 from rules import rule
 from script import COUNT, GATE, JSON, KILL_SESSION, RANDOM

@@ -1,4 +1,5 @@
 """Bodies whose fingerprint would need too much memory. The routes below /any have low limits."""
+
 import gzip
 import json
 import re

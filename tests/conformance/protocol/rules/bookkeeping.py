@@ -1,14 +1,13 @@
 """Own commits with the setting bookkeeping_tables. The server decides, and the library follows."""
+
 from rules import rule
 from rules.own_commits import OWN, expect_failure, expect_outcome_unknown, expect_retry_runs
 from script import THROW, commit, script, sql, write
 from trial import Trial, expect
 
 # The setting lasts only for the transaction of this statement, so other rules run without it.
-AUDIT = sql(
-    """INSERT INTO conformance.audit
-       SELECT set_config('idempotency.bookkeeping_tables', 'conformance.audit', true)"""
-)
+AUDIT = sql("""INSERT INTO conformance.audit
+       SELECT set_config('idempotency.bookkeeping_tables', 'conformance.audit', true)""")
 
 
 def count_audit_rows(t: Trial) -> int:

@@ -1,4 +1,5 @@
 """idempotency_close: each value of next, the members of response, and one-time secrets."""
+
 import base64
 import hashlib
 import json

@@ -1,4 +1,5 @@
 """A request deletes its own user, and the foreign key deletes the running key with that row."""
+
 from rules import rule
 from rules.mark import MARK, ignore
 from rules.own_commits import OWN, expect_failure

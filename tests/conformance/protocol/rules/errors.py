@@ -1,4 +1,5 @@
 """What a library does after an error: a test for each row of decisions.json, and some more."""
+
 import json
 from pathlib import Path
 

@@ -1,4 +1,5 @@
 """The events that an alert needs. The service writes each event of its library into its log."""
+
 import re
 
 from rules import rule, rule_for_both

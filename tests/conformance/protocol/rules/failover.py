@@ -1,4 +1,5 @@
 """Failovers that reset no connection, and a new password. Each rule also runs without a key."""
+
 import contextlib
 import re
 import secrets

@@ -1,4 +1,5 @@
 """Visitors without an account. The id of a guest is a credential, such as a session cookie."""
+
 import hashlib
 import json
 import uuid

@@ -1,4 +1,5 @@
 """A handler that leaves its transaction idle for too long, so that PostgreSQL ends the session."""
+
 from collections.abc import Callable
 
 from rules import rule

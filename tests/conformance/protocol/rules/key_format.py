@@ -1,6 +1,7 @@
 """A service that is set up like the first examples: it accepts any key, and has own commits unless
 a route says otherwise. Its routes are those below /any.
 """
+
 import secrets
 
 from rules import rule, rule_for_both

@@ -1,4 +1,5 @@
 """The rules of a route that are lists: temporary_statuses and replay_cookies."""
+
 from client import Response
 from proxy import FORBIDDEN, LOSE_REPLY
 from rules import rule

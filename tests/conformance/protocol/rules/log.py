@@ -2,6 +2,7 @@
 
 check.py runs these rules first, so that no other one has used up a line that must not come yet.
 """
+
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

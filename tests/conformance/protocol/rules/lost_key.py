@@ -2,6 +2,7 @@
 
 Either a failover has lost a write, or an operator has settled a key whose handler was still alive.
 """
+
 from collections.abc import Iterator
 from contextlib import contextmanager
 

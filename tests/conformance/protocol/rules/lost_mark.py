@@ -3,6 +3,7 @@
 A trigger plays that loss by keeping the mark out of the row. The handler's write stays, so that a
 test can see how often the handler has run.
 """
+
 from rules import rule
 from rules.mark import MARK
 from rules.own_commits import OWN, expect_outcome_unknown, expect_retry_runs

@@ -1,4 +1,5 @@
 """The law of own commits: the handler runs as without a key, and no retry repeats its writes."""
+
 from proxy import LOSE_REPLY
 from rules import rule
 from rules.own_commits import OWN, expect_failure, expect_outcome_unknown, expect_retry_runs, retry

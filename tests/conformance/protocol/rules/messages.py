@@ -1,4 +1,5 @@
 """With either guarantee: a client that goes away, and the headers of a response."""
+
 import http.client
 import json
 

@@ -1,4 +1,5 @@
 """Handlers that use the ORM and the responses of their framework, which a script cannot do."""
+
 import itertools
 from collections.abc import Callable
 from typing import Any

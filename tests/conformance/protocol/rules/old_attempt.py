@@ -1,4 +1,5 @@
 """Nobody waits for an attempt that is older than the wait limit and than a minute."""
+
 from rules import rule
 from rules.own_commits import OWN, claim_in_another_process, make_attempt_older
 from script import ORDER

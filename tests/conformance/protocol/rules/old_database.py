@@ -3,6 +3,7 @@
 check.py runs these rules before all others, because a library stops checking once the database has
 passed. The later rules then show that the same process serves as soon as the database is updated.
 """
+
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -16,10 +17,8 @@ OLD_VERSION = "1.11"
 @contextmanager
 def old_database(t: Trial) -> Iterator[None]:
     definition = t.value("SELECT pg_get_functiondef('idempotency_version'::regproc)")
-    t.execute(
-        f"""CREATE OR REPLACE FUNCTION idempotency_version() RETURNS text
-            LANGUAGE sql STABLE AS $$SELECT '{OLD_VERSION}'$$"""
-    )
+    t.execute(f"""CREATE OR REPLACE FUNCTION idempotency_version() RETURNS text
+            LANGUAGE sql STABLE AS $$SELECT '{OLD_VERSION}'$$""")
     try:
         yield
     finally:

@@ -1,4 +1,5 @@
 """idempotency_open: each value of next, the members of request, and late retries."""
+
 import json
 import uuid
 

@@ -1,4 +1,5 @@
 """Own commits: the claim before the handler, the close after it, and what a retry gets."""
+
 import json
 import uuid
 

@@ -1,4 +1,5 @@
 """Which requests are the same: JSON, queries, forms with their hidden key, and uploads."""
+
 import hashlib
 
 from client import Response

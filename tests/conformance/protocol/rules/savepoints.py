@@ -2,6 +2,7 @@
 
 A library may refuse the handlers that it cannot serve. The request then commits nothing.
 """
+
 import random
 
 from rules import rule, rule_for_both

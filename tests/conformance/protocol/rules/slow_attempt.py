@@ -2,6 +2,7 @@
 
 That retry has to wait for the attempt, and get its replay.
 """
+
 import json
 import time
 import uuid

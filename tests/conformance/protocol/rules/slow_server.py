@@ -1,4 +1,5 @@
 """A server that is alive, but slower than any default deadline. The service sets no timeout."""
+
 import contextlib
 import math
 import os
@@ -131,10 +132,8 @@ def stalled_standby(t: Trial) -> Iterator[None]:
 
 def committed(t: Trial) -> set[str]:
     """The effects, and the keys with a mark or a response. A bare claim need not be durable."""
-    keys = t.value(
-        """SELECT ARRAY(SELECT key || ' ' || response_status FROM idempotency_keys
-           WHERE response_status <> 100)"""
-    )
+    keys = t.value("""SELECT ARRAY(SELECT key || ' ' || response_status FROM idempotency_keys
+           WHERE response_status <> 100)""")
     return {*t.effects(), *keys}
 
 

@@ -1,4 +1,5 @@
 """Handlers in steps."""
+
 from proxy import LOSE_REPLY
 from rules import rule
 from script import COUNT, GATE, HTML, RANDOM, THROW

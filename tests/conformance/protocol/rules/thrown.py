@@ -1,4 +1,5 @@
 """A handler that responds by throwing. That response counts as if the handler had returned it."""
+
 from rules import rule, rule_for_both
 from rules.own_commits import OWN, expect_retry_runs
 from script import action, script, write

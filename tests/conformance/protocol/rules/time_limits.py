@@ -1,4 +1,5 @@
 """A slow handler loses its connection. A time limit may have cut it off, and would do so again."""
+
 from proxy import FORBIDDEN, LOSE_REPLY
 from rules import rule
 from script import COUNT, KILL_AT_COMMIT, KILL_SESSION, RANDOM

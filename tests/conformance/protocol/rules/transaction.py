@@ -1,4 +1,5 @@
 """The rules about one transaction, about holding back the response, and about hooks."""
+
 from proxy import REPLY_ROLLBACK
 from rules import rule
 from script import GATE, THROW, WAIT_AT_GATE, action, at_commit, failure, hook, in_attempts
