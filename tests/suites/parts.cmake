@@ -91,7 +91,7 @@ suite(dependencies SECONDS 14 BUILDS extension INSTALLS @pytest @headers
 suite(environment SECONDS 17 BUILDS extension orders_server INSTALLS @pytest @orders
   RUNS ${pytest} tests/packaging/environment_test.py)
 
-# The linters and type checkers find nothing, and the formatters of Debian 12 would change nothing.
+# The linters and type checkers find nothing, and the formatters would change nothing.
 suite(lint.python SECONDS 63 INSTALLS @pytest @linters RUNS tests/static/python.sh)
 suite(lint.javascript SECONDS 48 INSTALLS @pytest @node RUNS tests/static/javascript.sh)
 suite(lint.ruby SECONDS 41 INSTALLS @pytest @linters @rails RUNS tests/static/ruby.sh)
