@@ -1,4 +1,4 @@
-// A client for writes with an Idempotency-Key, for browsers and for Node 20 or later.
+// A client for writes with an Idempotency-Key, for browsers and for Node 26 or later.
 // write() retries one request. Writes also keeps it across a reload and a new login.
 //
 // - Writes stores the body, so send card numbers and passwords with write(url, body, newKey()).

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Uses the Node package with Prisma: without connectPrisma() it warns outside of $transaction.
+# Uses the Node package with Prisma 7: without connectPrisma() it warns outside of $transaction.
 . "$(dirname "$0")/../support/lib.sh"
 
 start_server
@@ -73,7 +73,7 @@ process.exit();
 JS
 # Only its migrations need the binary that Prisma would download.
 export PRISMA_SCHEMA_ENGINE_BINARY=/bin/true
-npm install --silent --ignore-scripts --no-audit --no-fund "$(npm pack --silent "$OLDPWD/client/node")" pg express prisma @prisma/client @prisma/adapter-pg
+npm install --silent --ignore-scripts --no-audit --no-fund "$(npm pack --silent "$OLDPWD/client/node")" pg express prisma@7 @prisma/client@7 @prisma/adapter-pg@7
 npx prisma generate >"$work/log" 2>&1
 node service.mjs >"$work/said"
 node connected.mjs >>"$work/said"

@@ -6,7 +6,7 @@
 export COMBINATIONS=all
 minimum=90
 
-npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$work/c8" c8@10.1.3
+npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$work/c8" c8@12.0.0
 install_tests
 compile_tests
 start_databases

@@ -2,12 +2,9 @@
 // Tests client/examples/client.mjs against a stand-in for a service with keys. Prints a line per
 // test. client_browser.sh has the tests in a browser, with a real service.
 import assert from 'node:assert/strict';
-import { webcrypto } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import * as client from '../../client/examples/client.mjs';
-
-globalThis.crypto ??= webcrypto; // Node 18 does not have it
 
 const HOUR = 3_600_000;
 const UUID_V7 = /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/;

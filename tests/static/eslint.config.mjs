@@ -2,13 +2,14 @@
 // begin. For your editor, run npm ci --prefix tests, and point ESLint at this file.
 import { readFileSync } from 'node:fs';
 import js from '@eslint/js';
+import { defineConfig } from 'eslint/config';
 import globals from 'globals';
 import typescript from 'typescript-eslint';
 
 const unused = ['error', { args: 'none' }]; // Express counts the arguments of a function
 const olderFiles = readFileSync(new URL('older_files', import.meta.url), 'utf8');
 
-export default typescript.config(
+export default defineConfig(
   { ignores: ['build/'] },
   js.configs.recommended,
   {

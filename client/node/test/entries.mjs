@@ -7,7 +7,7 @@ import express from 'express';
 import multer from 'multer';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { closeServer, principal } from './support.mjs';
+import { principal } from './support.mjs';
 
 /** @typedef {{ status?: number, headers?: Record<string, string>, body?: string }} Reply */
 /** @typedef {(idempotency: import('pg-idempotency').Idempotency) => Promise<Reply>} Run */
@@ -24,7 +24,7 @@ after(() => Promise.all(toClose.map((close) => close())));
  * @returns {Fetch}
  */
 export function fetchFrom(server) {
-  toClose.push(() => closeServer(server));
+  toClose.push(() => server.close());
   return (init, target) => fetch(`http://127.0.0.1:${server.address().port}${target}`, init);
 }
 

@@ -9,7 +9,7 @@ import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import multipart from '@fastify/multipart';
 import express from 'express';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import Fastify from 'fastify';
 import multer from 'multer';
 import { fingerprintsOf } from './node_modules/pg-idempotency/src/http/body.js';
@@ -38,7 +38,7 @@ async function assertFingerprintOfText(value) {
 }
 
 test('a parsed body has the fingerprint of its JSON text', () =>
-  fc.assert(fc.asyncProperty(fc.jsonValue(), assertFingerprintOfText)));
+  fc.assert(fc.property(fc.jsonValue(), assertFingerprintOfText)));
 
 test('a parsed body with unusual values has the fingerprint of its JSON text', async () => {
   const nested = (depth) => JSON.parse('['.repeat(depth) + ']'.repeat(depth));
@@ -122,7 +122,7 @@ const randomRequests = fc.record({
   ignoredFields: fc.subarray(['/a', '/b/a', '/*/0/a']),
 });
 
-test('random requests have the fingerprint that the C++ tool prints', () => {
+test('random requests have the fingerprint that the C++ tool prints', async () => {
   const usual = process.env.COMBINATIONS === 'all' ? 200 : 50; // each one starts a process
   const { RANDOM_REQUESTS = usual, RANDOM_SEED = 1, FINGERPRINT_TOOL } = process.env;
   const property = fc.property(
@@ -143,7 +143,7 @@ test('random requests have the fingerprint that the C++ tool prints', () => {
       assert.equal(fingerprintOf({ method: 'POST', target, covered }), expected.trim());
     },
   );
-  fc.assert(property, { numRuns: Number(RANDOM_REQUESTS), seed: Number(RANDOM_SEED) });
+  await fc.assert(property, { numRuns: Number(RANDOM_REQUESTS), seed: Number(RANDOM_SEED) });
 });
 
 /** The covered body of a multipart request that arrives in chunks of this size. */
@@ -158,7 +158,7 @@ async function coveredInChunks(body, contentType, size) {
 
 test('a multipart stream has the covered body of its bytes, wherever its chunks end', async () => {
   const all = requests.map((one) => [one.content_type, bytes(one.body)]);
-  for (const { content, damage } of fc.sample(randomRequests, { numRuns: 600, seed: 1 })) {
+  for (const { content, damage } of await fc.sample(randomRequests, { numRuns: 600, seed: 1 })) {
     const body = Buffer.from(content[1]);
     if (damage && body.length > 0) body[damage[0] % body.length] = damage[1];
     all.push([content[0], body]);
@@ -174,8 +174,8 @@ test('a multipart stream has the covered body of its bytes, wherever its chunks 
   }
 });
 
-test('JSON that is too deep for JSON.stringify() is written as that would write it', () => {
-  const inner = fc.sample(fc.jsonValue(), { numRuns: 200, seed: 1 });
+test('JSON that is too deep for JSON.stringify() is written as that would write it', async () => {
+  const inner = await fc.sample(fc.jsonValue(), { numRuns: 200, seed: 1 });
   const text = `${'[{"a":'.repeat(20_000)}${JSON.stringify(inner)}${'},1]'.repeat(20_000)}`;
   assert.ok(jsonOf(JSON.parse(text)) === text);
 });

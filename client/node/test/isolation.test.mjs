@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import knex from 'knex';
-import { Kysely, PostgresDialect, sql } from 'kysely-0.27';
+import { Kysely, PostgresDialect, sql } from 'kysely';
 import { connectKnex, idempotency } from 'pg-idempotency';
 import { example } from './manual.mjs';
 import { newPool, service } from './own_commits.mjs';

@@ -2,7 +2,6 @@
 // place of the socket. These tests call them with an event of API Gateway.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { IncomingMessage } from 'node:http';
 import { test } from 'node:test';
 import serverlessExpress from '@codegenie/serverless-express';
 import awsLambdaFastify from '@fastify/aws-lambda';
@@ -17,18 +16,6 @@ import { newPool } from './own_commits.mjs';
 import { effects, insert, newKey, principal } from './support.mjs';
 
 const pool = newPool();
-
-// In Node 24, reading request.signal adds a listener to the socket, which a plain object refuses.
-// An earlier Node gets such a member here, so that these tests find that fault with any Node.
-if (!('signal' in IncomingMessage.prototype)) {
-  Object.defineProperty(IncomingMessage.prototype, 'signal', {
-    get() {
-      const hangUp = new AbortController();
-      this.socket.once('close', () => hangUp.abort());
-      return hangUp.signal;
-    },
-  });
-}
 
 /** @typedef {(body: object) => Promise<object>} Create resolves with the body of a 201 */
 

@@ -29,7 +29,7 @@ install_tests() {
 
 # Makes NAME.mjs of each NAME.mts. A type error ends the run: these files test index.d.ts too.
 compile_tests() {
-  "$work/node_modules/.bin/tsc" --strict --noImplicitAny false --skipLibCheck --target es2022 --lib es2022 \
+  "$work/node_modules/.bin/tsc" --strict --noImplicitAny false --skipLibCheck --target esnext --lib esnext \
     --module nodenext --typeRoots "$work/node_modules/@types" --types node "$tests"/*.mts
 }
 

@@ -18,23 +18,8 @@ export const newKey = () => `01890a5d-ac96-7${randomUUID().slice(15)}`;
 /** Each warning comes once per route, so a test of one needs a path of its own, without an id. */
 export const newPath = () => `/${randomUUID().replace(/\d/g, (digit) => 'ghijklmnop'[digit])}`;
 
-/** On Node 18, close() alone leaves idle connections open, and the test file waits for them. */
-export function closeServer(server) {
-  server.close();
-  server.closeIdleConnections();
-}
-
 const toClose = [() => database.end()];
 after(() => Promise.all(toClose.map((close) => close())));
-
-// On Node 18, Request.clone() opens message ports.
-// They keep the process alive if a body is not read.
-if (process.versions.node.startsWith('18.')) {
-  after(() => {
-    const ports = process._getActiveHandles().filter((handle) => handle instanceof MessagePort);
-    for (const port of ports) port.unref();
-  });
-}
 
 /**
  * Serves POST on one path with this handler. Returns a function that sends a request: with this
@@ -64,7 +49,7 @@ export async function serve(
   const server = app.listen(0, '127.0.0.1');
   await once(server, 'listening');
   toClose.push(
-    () => closeServer(server),
+    () => server.close(),
     () => original.end(),
   );
   return async (key, body = {}) => {

@@ -374,4 +374,5 @@ class HeldReply {
   }
 }
 
-module.exports = { HeldReply, endOf };
+exports.HeldReply = HeldReply;
+exports.endOf = endOf;

@@ -54,23 +54,6 @@ async function collected({ body, headers }) {
 }
 
 /**
- * Converts a Node stream to a web stream. We avoid Readable.toWeb(), because in Node 18 and 20 it
- * can throw an uncaught exception after a cancel().
- * @param {Readable} stream
- */
-function webStreamOf(stream) {
-  const chunks = stream[Symbol.asyncIterator]();
-  return new ReadableStream({
-    async pull(controller) {
-      const { done, value } = await chunks.next();
-      if (done) controller.close();
-      else controller.enqueue(value);
-    },
-    cancel: () => void stream.destroy(),
-  });
-}
-
-/**
  * Throws unless a handler has returned a Response.
  * @param {unknown} response
  * @param {() => string} action
@@ -131,7 +114,8 @@ function responseOf(final, own) {
   }
   const init = { status: final.status, statusText: final.isOurs ? '' : own?.statusText, headers };
   if (final.isStream) return new Response(own?.body, init);
-  const body = final.body?.length ? final.body : null;
+  const content = /** @type {string | Buffer<ArrayBuffer> | undefined} */ (final.body);
+  const body = content?.length ? content : null;
   if (body && headers.has('Transfer-Encoding')) {
     // Return a stream, because for plain bytes the HTTP server would add Content-Length, and
     // clients refuse a response that has both that header and Transfer-Encoding.
@@ -233,7 +217,8 @@ function withOwnCommits(exchange, run, hangUp) {
         // Destroy the stream ourselves after a hang-up. If the client left before the response
         // began, the framework never cancels the stream.
         whenAborted(hangUp, () => stream.destroy());
-        resolve(new Response(webStreamOf(stream), { status, statusText, headers: own.headers }));
+        const body = Readable.toWeb(stream);
+        resolve(new Response(body, { status, statusText, headers: own.headers }));
       });
       return { own, given: { status, headers, ...content } };
     };

@@ -101,17 +101,15 @@ function isCutOff(error, connection, begunAt) {
  */
 const pauseAfter = (attempt) => sleep(Math.random() * 20 * attempt);
 
-module.exports = {
-  ATTEMPTS,
-  LOST,
-  NO_CONNECTION,
-  TIMEOUT,
-  Unavailable,
-  decide,
-  decideAfter,
-  decideOn,
-  isCutOff,
-  isSqlstate,
-  pauseAfter,
-  sqlstateOf,
-};
+exports.ATTEMPTS = ATTEMPTS;
+exports.LOST = LOST;
+exports.NO_CONNECTION = NO_CONNECTION;
+exports.TIMEOUT = TIMEOUT;
+exports.Unavailable = Unavailable;
+exports.decide = decide;
+exports.decideAfter = decideAfter;
+exports.decideOn = decideOn;
+exports.isCutOff = isCutOff;
+exports.isSqlstate = isSqlstate;
+exports.pauseAfter = pauseAfter;
+exports.sqlstateOf = sqlstateOf;

@@ -16,7 +16,7 @@ const current = () => scope.getStore()?.idempotency;
 
 /**
  * Keeps a callback in the request of its caller. The driver would call it in the request that has
- * opened the socket. AsyncResource.bind() does the same, but is slow before Node 22.
+ * opened the socket. AsyncResource.bind() does the same, but takes four times as long.
  * @param {(...args: any[]) => unknown} callback
  */
 function inThisRequest(callback) {

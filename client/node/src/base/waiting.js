@@ -1,14 +1,5 @@
 'use strict';
-// Helpers that wait for a callback, until a time limit, or in a queue.
-
-/** @typedef {{ promise: Promise<boolean>, resolve: (value: boolean) => void }} Resolvers */
-
-/** Promise.withResolvers(), which Node has from version 22 on. */
-function withResolvers() {
-  const resolvers = /** @type {Resolvers} */ ({});
-  resolvers.promise = new Promise((resolve) => (resolvers.resolve = resolve));
-  return resolvers;
-}
+// Helpers that wait until a time limit, or in a queue.
 
 /**
  * Resolves with false after some milliseconds, or earlier with the result of the event.
@@ -98,4 +89,7 @@ class Running {
  */
 const andThen = (value, next) => (value instanceof Promise ? value.then(next) : next(value));
 
-module.exports = { Queue, Running, andThen, withResolvers, within };
+exports.Queue = Queue;
+exports.Running = Running;
+exports.andThen = andThen;
+exports.within = within;

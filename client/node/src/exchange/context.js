@@ -164,4 +164,5 @@ class Context {
   }
 }
 
-module.exports = { Context, Hooks };
+exports.Context = Context;
+exports.Hooks = Hooks;

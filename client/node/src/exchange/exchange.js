@@ -391,4 +391,7 @@ class Exchange {
 /** Whether this code runs in a handler that another wrapper protects already. */
 const isProtected = () => isInside() || scope.getStore()?.attempt?.hasResponded === false;
 
-module.exports = { Exchange, isProtected, isWrite, rulesOf };
+exports.Exchange = Exchange;
+exports.isProtected = isProtected;
+exports.isWrite = isWrite;
+exports.rulesOf = rulesOf;

@@ -39,4 +39,4 @@ class ExcludedSteps {
   }
 }
 
-module.exports = { ExcludedSteps };
+exports.ExcludedSteps = ExcludedSteps;

@@ -264,4 +264,5 @@ class Handler {
   }
 }
 
-module.exports = { Handler, isOurFailure };
+exports.Handler = Handler;
+exports.isOurFailure = isOurFailure;

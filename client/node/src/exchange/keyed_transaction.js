@@ -456,4 +456,5 @@ class KeyedTransaction {
   }
 }
 
-module.exports = { KeyedRequest, KeyedTransaction };
+exports.KeyedRequest = KeyedRequest;
+exports.KeyedTransaction = KeyedTransaction;

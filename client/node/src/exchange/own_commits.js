@@ -392,4 +392,4 @@ function hasProblem(reply) {
   return reply !== 'no_reply' && reply.next === 'watch' && reply.status !== undefined;
 }
 
-module.exports = { OwnCommitsRequest };
+exports.OwnCommitsRequest = OwnCommitsRequest;

@@ -306,4 +306,8 @@ class Route {
   }
 }
 
-module.exports = { Route, isToken, ruleFinder, ruleFunction, segmentsOf };
+exports.Route = Route;
+exports.isToken = isToken;
+exports.ruleFinder = ruleFinder;
+exports.ruleFunction = ruleFunction;
+exports.segmentsOf = segmentsOf;

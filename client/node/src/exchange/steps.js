@@ -174,4 +174,6 @@ const stepsWrapper = (idempotent, keyed) => (/** @type {AnyHandler} */ handler) 
   });
 };
 
-module.exports = { Steps, refusalError, stepsWrapper };
+exports.Steps = Steps;
+exports.refusalError = refusalError;
+exports.stepsWrapper = stepsWrapper;

@@ -199,6 +199,8 @@ class Store {
       if (isOwnError) await this.#checkGrant(error, transaction.connection, [START_AGAIN]);
       const next = row.length > 0 ? replyOf(row).next : undefined;
       if (next === 'commit' && error.code === READ_ONLY) {
+        // With its cause, this fault of the handler would look like a read-only server: a 503.
+        // eslint-disable-next-line preserve-caught-error
         throw new Error(
           `pg-idempotency: something wrote after the response was stored: ${error.message}. ` +
             'With the rule atomic: false, a handler has no such limit.',
@@ -337,4 +339,6 @@ const setPrincipal = (principal) => ({
   values: [principal],
 });
 
-module.exports = { Store, setPrincipal, undoes };
+exports.Store = Store;
+exports.setPrincipal = setPrincipal;
+exports.undoes = undoes;

@@ -35,4 +35,4 @@ class Turns {
   }
 }
 
-module.exports = { Turns };
+exports.Turns = Turns;

@@ -84,4 +84,4 @@ class BodyLimits {
   }
 }
 
-module.exports = { BodyLimits };
+exports.BodyLimits = BodyLimits;

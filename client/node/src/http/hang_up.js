@@ -205,7 +205,7 @@ function hideAbort(request, hasOwnCommits) {
   // In Express and Fastify, leave a signal alone that the application itself has put on the
   // request.
   if (!request.isWeb && Object.hasOwn(owner, 'signal')) return undefined;
-  // Node 24 makes its signal by listening to the socket, which throws if the socket is not real.
+  // Node makes its signal by listening to the socket, which throws if the socket is not real.
   if (owner instanceof IncomingMessage && !isReal(owner.socket)) return undefined;
   const original = owner.signal;
   if (typeof original?.addEventListener !== 'function') return undefined;

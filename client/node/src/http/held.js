@@ -313,4 +313,9 @@ class HeldResponse {
   }
 }
 
-module.exports = { BODY_MAX, HeldResponse, STREAMED, STREAM_PATIENCE, afterEnd, mute };
+exports.BODY_MAX = BODY_MAX;
+exports.HeldResponse = HeldResponse;
+exports.STREAMED = STREAMED;
+exports.STREAM_PATIENCE = STREAM_PATIENCE;
+exports.afterEnd = afterEnd;
+exports.mute = mute;

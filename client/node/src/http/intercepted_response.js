@@ -226,4 +226,5 @@ class InterceptedResponse {
   }
 }
 
-module.exports = { InterceptedResponse, checkChunk };
+exports.InterceptedResponse = InterceptedResponse;
+exports.checkChunk = checkChunk;

@@ -113,4 +113,4 @@ class WithoutLateHeaders {
   }
 }
 
-module.exports = { WithoutLateHeaders };
+exports.WithoutLateHeaders = WithoutLateHeaders;

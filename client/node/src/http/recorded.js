@@ -2,7 +2,6 @@
 // Records the response of a handler with own commits. A whole response waits until its key is
 // closed. A stream goes to the client as it would without a key, and is stored if it ends.
 const { PassThrough } = require('node:stream');
-const { withResolvers } = require('../base/waiting.js');
 const { PATIENCE_WITH_KEY } = require('./hang_up.js');
 const { cookiesIn, isETagOfExpress } = require('./headers.js');
 const { InterceptedResponse, checkChunk } = require('./intercepted_response.js');
@@ -72,7 +71,7 @@ class Recording {
  */
 async function room(stream) {
   if (!stream.writableNeedDrain) return;
-  const { promise, resolve } = withResolvers();
+  const { promise, resolve } = Promise.withResolvers();
   stream.on('drain', resolve).on('close', resolve);
   await promise;
   stream.off('drain', resolve).off('close', resolve);
@@ -327,4 +326,5 @@ class RecordedResponse {
   }
 }
 
-module.exports = { RecordedResponse, recordStream };
+exports.RecordedResponse = RecordedResponse;
+exports.recordStream = recordStream;

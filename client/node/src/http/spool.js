@@ -92,4 +92,10 @@ async function* chunksOf(body) {
     yield body.subarray(start, start + CHUNK_SIZE);
 }
 
-module.exports = { CHUNK_SIZE, ContentTooLarge, FILE_MAX, Spool, chunksOf, tooLong, tooMuchText };
+exports.CHUNK_SIZE = CHUNK_SIZE;
+exports.ContentTooLarge = ContentTooLarge;
+exports.FILE_MAX = FILE_MAX;
+exports.Spool = Spool;
+exports.chunksOf = chunksOf;
+exports.tooLong = tooLong;
+exports.tooMuchText = tooMuchText;

@@ -72,27 +72,13 @@ async function bytesOfForm(form, contentType) {
   return Buffer.from(text.split(ownBoundary).join(boundary), 'latin1');
 }
 
-/** @type {WeakMap<Request, Request[]>} */
-const clones = new WeakMap();
-
-/**
- * A clone that lives as long as its original. Some versions of Node, such as 22.13, cancel the body
- * of the original when the garbage collector takes a clone.
- * @param {Request} request
- */
-function lastingClone(request) {
-  const clone = request.clone();
-  clones.set(request, [...(clones.get(request) ?? []), clone]);
-  return clone;
-}
-
 /**
  * The chunks of a clone's body. The original keeps them in memory for the handler.
  * @param {Request} request
  * @returns {AsyncGenerator<Uint8Array>}
  */
 async function* peekAt(request) {
-  const reader = lastingClone(request).body?.getReader();
+  const reader = request.clone().body?.getReader();
   if (!reader) return;
   try {
     for (let part = await reader.read(); !part.done; part = await reader.read()) yield part.value;
@@ -252,4 +238,6 @@ class RequestBody {
   }
 }
 
-module.exports = { RequestBody, likeExpress, requestOf };
+exports.RequestBody = RequestBody;
+exports.likeExpress = likeExpress;
+exports.requestOf = requestOf;

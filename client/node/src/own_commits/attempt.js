@@ -153,4 +153,4 @@ class Attempt {
   }
 }
 
-module.exports = { Attempt };
+exports.Attempt = Attempt;

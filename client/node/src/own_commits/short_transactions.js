@@ -225,4 +225,4 @@ class ShortTransactions {
   }
 }
 
-module.exports = { ShortTransactions };
+exports.ShortTransactions = ShortTransactions;

@@ -73,4 +73,8 @@ class Deadline {
   }
 }
 
-module.exports = { Deadline, NoReply, TIMEOUT_DEFAULT, TIMER_MAX, timeoutOf };
+exports.Deadline = Deadline;
+exports.NoReply = NoReply;
+exports.TIMEOUT_DEFAULT = TIMEOUT_DEFAULT;
+exports.TIMER_MAX = TIMER_MAX;
+exports.timeoutOf = timeoutOf;

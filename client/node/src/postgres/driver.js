@@ -711,17 +711,15 @@ function watchCursor(cursor, { onSuspended, onEnd }) {
 /** @param {any} error of a query */
 const isDriverTimeout = (error) => error.message === 'Query read timeout';
 
-module.exports = {
-  Driver,
-  QueryReplaced,
-  Wire,
-  canLead,
-  failCursor,
-  isCursor,
-  isDriverTimeout,
-  newClientOf,
-  surviveLoss,
-  textOf,
-  watchCursor,
-  withoutCallback,
-};
+exports.Driver = Driver;
+exports.QueryReplaced = QueryReplaced;
+exports.Wire = Wire;
+exports.canLead = canLead;
+exports.failCursor = failCursor;
+exports.isCursor = isCursor;
+exports.isDriverTimeout = isDriverTimeout;
+exports.newClientOf = newClientOf;
+exports.surviveLoss = surviveLoss;
+exports.textOf = textOf;
+exports.watchCursor = watchCursor;
+exports.withoutCallback = withoutCallback;

@@ -101,12 +101,10 @@ async function checkVersion(connection, installation) {
 const installationError = (fault, cause) =>
   new Error(`pg-idempotency: ${fault}. ${REMEDY}`, { cause });
 
-module.exports = {
-  IS_GONE,
-  MissingGrant,
-  NO_FUNCTIONS,
-  checkVersion,
-  findFunction,
-  findInstallation,
-  installationError,
-};
+exports.IS_GONE = IS_GONE;
+exports.MissingGrant = MissingGrant;
+exports.NO_FUNCTIONS = NO_FUNCTIONS;
+exports.checkVersion = checkVersion;
+exports.findFunction = findFunction;
+exports.findInstallation = findInstallation;
+exports.installationError = installationError;

@@ -254,4 +254,5 @@ class Connection {
   }
 }
 
-module.exports = { Connection, asStatements };
+exports.Connection = Connection;
+exports.asStatements = asStatements;

@@ -2,7 +2,7 @@
 // Runs a cursor or a COPY of the handler, which occupies the request's connection until it ends.
 const { failCursor, watchCursor } = require('../postgres/driver.js');
 const { reasons } = require('./session.js');
-const { withResolvers, within } = require('../base/waiting.js');
+const { within } = require('../base/waiting.js');
 
 /** @typedef {import('../postgres/driver.js').Query} Query */
 /**
@@ -30,7 +30,7 @@ function refuseCursor(query, error) {
 class RunningCursor {
   #session;
   #cursor;
-  #end = withResolvers();
+  #end = Promise.withResolvers();
   /** Whether it has delivered the rows that the handler asked for, and has more. */
   #isSuspended = false;
   #quietSeconds = 0;
@@ -119,4 +119,5 @@ class RunningCursor {
   }
 }
 
-module.exports = { RunningCursor, refuseCursor };
+exports.RunningCursor = RunningCursor;
+exports.refuseCursor = refuseCursor;

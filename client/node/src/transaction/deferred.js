@@ -114,4 +114,5 @@ class DeferredConstraints {
   }
 }
 
-module.exports = { CheckStatements, DeferredConstraints };
+exports.CheckStatements = CheckStatements;
+exports.DeferredConstraints = DeferredConstraints;

@@ -293,4 +293,5 @@ class Guard {
   }
 }
 
-module.exports = { Guard, statementsOf };
+exports.Guard = Guard;
+exports.statementsOf = statementsOf;

@@ -147,4 +147,7 @@ class Link {
   }
 }
 
-module.exports = { Link, OVER, member, queryFunction };
+exports.Link = Link;
+exports.OVER = OVER;
+exports.member = member;
+exports.queryFunction = queryFunction;

@@ -80,4 +80,5 @@ class LocalState {
   }
 }
 
-module.exports = { ALWAYS_NOTED, LocalState };
+exports.ALWAYS_NOTED = ALWAYS_NOTED;
+exports.LocalState = LocalState;

@@ -361,4 +361,6 @@ class Savepoints {
   }
 }
 
-module.exports = { HOLD_LOCKS, Savepoints, outsideOfTransaction };
+exports.HOLD_LOCKS = HOLD_LOCKS;
+exports.Savepoints = Savepoints;
+exports.outsideOfTransaction = outsideOfTransaction;

@@ -133,4 +133,4 @@ class Scheduler {
   }
 }
 
-module.exports = { Scheduler };
+exports.Scheduler = Scheduler;

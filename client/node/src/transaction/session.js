@@ -246,4 +246,6 @@ class Session {
   }
 }
 
-module.exports = { Session, limitError, reasons };
+exports.Session = Session;
+exports.limitError = limitError;
+exports.reasons = reasons;

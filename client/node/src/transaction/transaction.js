@@ -12,7 +12,7 @@ const { Link, OVER } = require('./link.js');
 const { Savepoints } = require('./savepoints.js');
 const { Scheduler } = require('./scheduler.js');
 const { Session, limitError, reasons } = require('./session.js');
-const { withResolvers, within } = require('../base/waiting.js');
+const { within } = require('../base/waiting.js');
 
 /** @typedef {import('../postgres/driver.js').Statement} Statement */
 /** @typedef {import('../postgres/driver.js').Query} Query */
@@ -49,7 +49,7 @@ class Transaction {
   /** @type {(() => void) | undefined} ends the wait of finish() */
   #onClosing;
   /** Whether the work that waits for the end may run. */
-  #outcome = withResolvers();
+  #outcome = Promise.withResolvers();
   /** @type {{ link: object, reply: Promise<unknown> } | undefined} The handler's latest query. */
   #lastSent;
 
@@ -377,4 +377,7 @@ const isInside = () => current.getStore()?.queries === 'run';
 /** Whether it belongs to an attempt that was given up. */
 const isStale = () => current.getStore()?.queries === 'refused';
 
-module.exports = { Transaction, current, isInside, isStale };
+exports.Transaction = Transaction;
+exports.current = current;
+exports.isInside = isInside;
+exports.isStale = isStale;

@@ -5,14 +5,11 @@
 # NODE_PACKAGES names other versions to install.
 . "$(dirname "$0")/../prepare.sh"
 
-web='react-router@7 @sveltejs/kit@2 @sveltejs/vite-plugin-svelte@5 vite@6'
-if [ "$(node --print 'parseInt(process.versions.node)')" -ge 22 ]; then
-  web='react-router@8 @sveltejs/kit@3 @sveltejs/vite-plugin-svelte@7 vite@8'
-fi
-NODE_PACKAGES=${NODE_PACKAGES:-"$web react@19 svelte@5
+# @nestjs/apollo 14 accepts no Apollo Server after 5, which accepts no GraphQL after 16.
+NODE_PACKAGES=${NODE_PACKAGES:-"react-router@8 react@19 @sveltejs/kit@3 @sveltejs/vite-plugin-svelte@7 vite@8 svelte@5
   sequelize@6 typeorm@1 @mikro-orm/postgresql@7 @mikro-orm/core@7
-  @nestjs/platform-fastify@11 @nestjs/core@11 @nestjs/common@11 express-openapi-validator@5 @koa/router@15
-  @nestjs/graphql@13 @nestjs/apollo@13 @apollo/server@5 @as-integrations/express5@1 graphql@16"}
+  @nestjs/platform-fastify@12 @nestjs/core@12 @nestjs/common@12 express-openapi-validator@5 @koa/router@16
+  @nestjs/graphql@14 @nestjs/apollo@14 @apollo/server@5 @as-integrations/express5@1 graphql@16"}
 NODE_PACKAGES=${NODE_PACKAGES//$'\n'/ }
 install_tests
 cp -r client/node/test/apps "$tests"

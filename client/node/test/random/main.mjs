@@ -1,5 +1,5 @@
 // Runs random handlers, and prints a summary. run.sh describes the variables.
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import postgres from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { refusals } from '../manual.mjs';
@@ -66,7 +66,7 @@ const totalOf = (kind) => [...counts[kind].values()].reduce((sum, count) => sum 
 async function runOn(databases, driver, parameters) {
   const [usual, deferring] = await Promise.all(databases.map((one) => worldOf(one, driver)));
   let isShrinking = false;
-  const property = fc.asyncProperty(programsFor(usual.plain), async (program) => {
+  const property = fc.property(programsFor(usual.plain), async (program) => {
     const world = uses(program, 'forward reference') ? deferring : usual;
     const { kind, reason, facts } = await judge(world, program);
     if (!isShrinking) counts[kind].set(reason, (counts[kind].get(reason) ?? 0) + 1);

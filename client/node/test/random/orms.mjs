@@ -28,7 +28,7 @@ function withSavepoints(query, depth = 1) {
 }
 
 export async function kysely(pool) {
-  const { Kysely, PostgresDialect, sql } = await import('kysely-0.27');
+  const { Kysely, PostgresDialect, sql } = await import('kysely');
   const db = new Kysely({ dialect: new PostgresDialect({ pool }) });
   const queryOn = (target) => async (text) => (await sql.raw(text).execute(target)).rows;
   return {

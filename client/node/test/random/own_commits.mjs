@@ -2,7 +2,7 @@
 // Each runs without the package and behind it. Some then lose a connection at each statement.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import postgres from 'pg';
 import { protect } from 'pg-idempotency';
 import { Run } from './interpreter.mjs';
@@ -165,8 +165,8 @@ async function holds(check, driver, parameters) {
   const connect = { pg, ...orms }[driver];
   const world = { plain: await connect(plainPool), behind: await connect(pool) };
   const programs = programsFor(world.plain).map((program) => ({ ...program, mode: 'key' }));
-  const property = fc.asyncProperty(programs, (program) => check(world, program));
-  const result = await fc.check(property.beforeEach(takeRows), parameters);
+  const property = fc.property(programs, (program) => check(world, program));
+  const result = await fc.check(property, { ...parameters, plugins: [fc.beforeEach(takeRows)] });
   if (result.failed) {
     const lines = `${result.errorInstance}\n${JSON.stringify(result.counterexample[0])}`;
     console.log(`${driver}: ${lines}`.replace(/^/gm, '# '));

@@ -1,5 +1,5 @@
 // Generates handlers as data. interpreter.mjs says what each action does.
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 /** @typedef {{ do: string, id?: number, body?: Action[], [member: string]: any }} Action */
 /** @typedef {{ actions: Action[], response: string, mode: string }} Program */

@@ -17,7 +17,7 @@ install_heavy_orms() {
   local pg
   pg=$(node --print "require('$work/node_modules/pg/package.json').version")
   npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$tests/random" "pg@$pg" \
-    typeorm@0.3 sequelize@6 @mikro-orm/postgresql@6 prisma@7 @prisma/client@7 @prisma/adapter-pg@7
+    typeorm@1 sequelize@6 @mikro-orm/postgresql@6 prisma@7 @prisma/client@7 @prisma/adapter-pg@7
   printf '%s\n' 'generator client {' 'provider = "prisma-client-js"' 'output = "prisma_client"' '}' \
     'datasource db {' 'provider = "postgresql"' '}' 'model rows {' 'id Int @id' '}' \
     >"$tests/random/schema.prisma"

@@ -1,6 +1,6 @@
 // The native handlers of the service on Fastify, with Kysely.
 import { createReadStream } from 'node:fs';
-import { Kysely, PostgresDialect, sql } from 'kysely-0.27';
+import { Kysely, PostgresDialect, sql } from 'kysely';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import {
