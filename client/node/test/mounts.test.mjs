@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import express from 'express';
 import { Hono } from 'hono';
+import { Hono as Hono4 } from 'hono-4';
 import Koa from 'koa';
 import mount from 'koa-mount';
 import { protect } from 'pg-idempotency';
@@ -12,6 +13,12 @@ import { principal } from './support.mjs';
 
 const pool = newPool();
 const ok = (req, res) => res.end();
+
+function inHono(App, { hono }) {
+  const app = new App().use(hono).post('*', (c) => c.text(''));
+  const outer = new App().route('/shops', new App().route('/:shop', app));
+  return (init, target) => outer.request(target, init);
+}
 
 /** Each serves /login and /admin/login below the prefix /shops/7. */
 const APPLICATIONS = {
@@ -37,11 +44,8 @@ const APPLICATIONS = {
     const app = new Koa().use(koa).use((ctx) => (ctx.body = ''));
     return listen(new Koa().use(mount('/shops', mount('/7', app))));
   },
-  Hono({ hono }) {
-    const app = new Hono().use(hono).post('*', (c) => c.text(''));
-    const outer = new Hono().route('/shops', new Hono().route('/:shop', app));
-    return (init, target) => outer.request(target, init);
-  },
+  Hono: (made) => inHono(Hono, made),
+  'Hono 4': (made) => inHono(Hono4, made),
 };
 
 for (const [name, serve] of Object.entries(APPLICATIONS)) {

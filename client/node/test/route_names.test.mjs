@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import express from 'express';
 import express4 from 'express-4';
 import { Hono } from 'hono';
+import { Hono as Hono4 } from 'hono-4';
 import Koa from 'koa';
 import mount from 'koa-mount';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
@@ -30,11 +31,13 @@ const inFastify = (pattern) => async (made, prefix) => {
   return fetchFrom(app.server);
 };
 
-const inHono = (pattern) => (made, prefix) => {
-  const shop = new Hono().post(pattern, (c) => c.text(''));
-  const app = new Hono().use(made.hono).route(prefix, shop);
-  return (init, path) => app.request(path, init);
-};
+const inHono =
+  (pattern, App = Hono) =>
+  (made, prefix) => {
+    const shop = new App().post(pattern, (c) => c.text(''));
+    const app = new App().use(made.hono).route(prefix, shop);
+    return (init, path) => app.request(path, init);
+  };
 
 const inKoa = (made, prefix) =>
   listen(
@@ -110,6 +113,7 @@ const ROUTES = {
   'two parameters of Fastify': [inFastify('/at/:x-:y'), ['/at/a-b', '/at/c-d'], '/at/*'],
   'a prefix of NestJS': [inNest, SHOPS, '/:first/:second'],
   'a route of Hono': [inHono('/:shop{[^/]+}/orders'), SLUGS, '/:shop/orders'],
+  'a route of Hono 4': [inHono('/:shop{[^/]+}/orders', Hono4), SLUGS, '/:shop/orders'],
   'Koa without a router': [inKoa, ['/oauth2/7', `/oauth2/${randomUUID()}`], '/oauth2/:id'],
   'the parameters of SvelteKit': [
     inKeyed((request, params) => [{ request, params }]),

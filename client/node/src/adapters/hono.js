@@ -17,6 +17,23 @@ const NO_RESPONSE =
 const includes = (pairs, [name, value]) => pairs.some((one) => one[0] === name && one[1] === value);
 
 /**
+ * The routes and middleware that match a request, from the one that is running to the last.
+ * @param {any} req c.req
+ * @returns {{ method: string, path: string, basePath?: string }[] | undefined} nothing outside of
+ *   Hono
+ */
+function remainingRoutes(req) {
+  if (req?.routeIndex === undefined) return undefined;
+  if (req.matchedRoutes) return req.matchedRoutes.slice(req.routeIndex); // Hono 4
+  // Hono 5 keeps them behind a symbol that only its helper hono/route knows. We cannot import that
+  // helper, because the application may have no Hono, or a copy of its own in a bundle.
+  const members = Object.getOwnPropertySymbols(Object.getPrototypeOf(req)).map((key) => req[key]);
+  /** @type {any[] | undefined} */
+  const matches = members.find((member) => Array.isArray(member?.[0]))?.[0];
+  return matches?.slice(req.routeIndex).map((match) => match[0][1]);
+}
+
+/**
  * Replaces the response in Hono's context. It clears c.res first, because Hono would otherwise
  * merge the old response's headers into the new response.
  * @param {any} context
@@ -97,4 +114,4 @@ const honoMiddleware = (keyed) => async (context, next) => {
   }
 };
 
-module.exports = { honoMiddleware, replaceResponse };
+module.exports = { honoMiddleware, remainingRoutes, replaceResponse };

@@ -4,6 +4,7 @@
 // it. In Koa and Hono, the prefix is known only for a request that has reached our middleware,
 // which builds the stand-in with the member idempotencyOriginal.
 const { segmentsOf } = require('../exchange/route.js');
+const { remainingRoutes } = require('./hono.js');
 
 /** @typedef {import('../exchange/exchange.js').Shared} Shared */
 
@@ -33,13 +34,12 @@ function depthInKoa({ idempotencyOriginal: original }) {
 }
 
 /**
- * Counts the segments of the prefix in Hono. The route at routeIndex is our own middleware, so its
+ * Counts the segments of the prefix in Hono. The running route is our own middleware, so its
  * basePath is the prefix of the application that uses the middleware.
  * @param {any} request
  */
 function depthInHono({ idempotencyOriginal: original }) {
-  const req = original?.[1].req;
-  return depthOf(req?.matchedRoutes?.[req.routeIndex]?.basePath);
+  return depthOf(remainingRoutes(original?.[1].req)?.[0]?.basePath);
 }
 
 /**

@@ -9,7 +9,7 @@ const { isTimeoutResult } = require('../http/timeouts.js');
 const { recordStream } = require('../http/recorded.js');
 const { RequestBody, likeExpress, requestOf } = require('../http/web_request.js');
 const { withOriginalRequest } = require('./original_request.js');
-const { replaceResponse } = require('./hono.js');
+const { remainingRoutes, replaceResponse } = require('./hono.js');
 const { watchServerOf } = require('../exchange/unprotected_writes.js');
 const { nameOf, pageOf, patternWith } = require('../base/route_name.js');
 const { isResponse, statusOf, successOf } = require('./thrown_response.js');
@@ -248,11 +248,9 @@ function hideOnNode(seen, first) {
  * @param {any[]} args of the handler
  */
 async function routeOf(request, [first, second]) {
-  const matched = first.req?.matchedRoutes;
-  if (matched) {
+  const routes = remainingRoutes(first.req);
+  if (routes) {
     // In Hono, middleware has the method ALL.
-    /** @type {{ method: string, path: string }[]} */
-    const routes = matched.slice(first.req.routeIndex);
     return { path: routes.filter(({ method }) => method !== 'ALL').map(({ path }) => path) };
   }
   const parameters = await (first.params ?? second?.params);
