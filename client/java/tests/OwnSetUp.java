@@ -91,13 +91,11 @@ class OwnSetUp {
         };
     return http.securityMatcher(request -> request.getHeader("User") != null)
         .addFilterBefore(signIn, AnonymousAuthenticationFilter.class)
-        .exceptionHandling(
-            errors ->
-                errors.accessDeniedHandler(
-                    (request, response, denial) -> {
-                      response.setStatus(403);
-                      response.getWriter().print("only for buyers");
-                    }))
+        .exceptionHandling(errors ->
+            errors.accessDeniedHandler((request, response, denial) -> {
+              response.setStatus(403);
+              response.getWriter().print("only for buyers");
+            }))
         .csrf(csrf -> csrf.disable())
         .build();
   }

@@ -22,12 +22,12 @@ case $1 in
     go -C tests/conformance/apps/go build -race -o "$folder/go" ./messages
     ;;
   java) # with the driver alone, because a consumer has no servlet API
-    tests/support/packages.sh default-jdk-headless maven
+    . tests/conformance/apps/java/toolchain.sh
     mkdir -p ~/.m2/repository
     flock ~/.m2/repository mvn --batch-mode --quiet \
-      org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+      org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy \
       -Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory="$folder"
-    javac -Xlint:all -Werror --release 17 -d "$folder" -sourcepath client/java/src/main/java \
+    javac -Xlint:all -Werror --release 25 -d "$folder" -sourcepath client/java/src/main/java \
       client/java/tests/MessageConsumer.java
     ;;
 esac

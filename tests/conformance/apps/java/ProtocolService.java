@@ -83,11 +83,10 @@ public class ProtocolService extends HttpServlet {
         .oneTimeSecret(request -> request.getRequestURI().endsWith("secret"))
         .temporaryStatuses(request -> request.getRequestURI().equals("/own"), 410, 423, 503)
         .temporaryStatuses(request -> request.getRequestURI().equals("/any/own"), 500)
-        .onEvent(
-            event ->
-                System.err.println(
-                    "conformance event: %s %s %s"
-                        .formatted(event.kind(), event.status(), event.detail())));
+        .onEvent(event ->
+            System.err.println(
+                "conformance event: %s %s %s"
+                    .formatted(event.kind(), event.status(), event.detail())));
   }
 
   static void register(ServletContext context, Consumer<ServletContext> protect) {

@@ -21,12 +21,9 @@ link_repository() { # FOLDER
   done
 }
 
-# Maven prints colour codes even when it is quiet, and they would hide the first line of a test.
-# Suites run side by side, and Maven does not lock its downloads.
+# Suites run side by side, and Maven's own locks do not cover the downloads that repositories share.
 maven() { # FOLDER ARGUMENT...
-  local said
-  said=$(flock ~/.m2/repository mvn --batch-mode --quiet -Dmaven.repo.local="$1/repository" "${@:2}" 2>&1) ||
-    { echo "$said" >&2 && exit 1; }
+  flock ~/.m2/repository mvn --batch-mode --quiet -Dmaven.repo.local="$1/repository" "${@:2}" >&2
 }
 
 compile() { # FOLDER [MAVEN-ARGUMENT...]
@@ -36,8 +33,8 @@ compile() { # FOLDER [MAVEN-ARGUMENT...]
   maven "$1" --file "$1/package" -Dmaven.compiler.failOnWarning install
   cp "$1"/package/target/*.jar "$1"
   maven "$1" --file "$here/pom.xml" -DoutputDirectory="$1" "${@:2}" \
-    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
-  javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror --release 17 -encoding UTF-8 -d "$1" -cp "$1/*" "$here"/*.java
+    org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies
+  javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror --release 25 -d "$1" -cp "$1/*" "$here"/*.java
 }
 
 describe_inputs() { # [MAVEN-ARGUMENT...]
@@ -47,7 +44,7 @@ describe_inputs() { # [MAVEN-ARGUMENT...]
   find "${sources[@]}" "$here"/{build.sh,pom.xml,*.java} -type f -exec sha256sum {} + | sort
 }
 
-tests/support/packages.sh default-jdk-headless maven
+. tests/conformance/apps/java/toolchain.sh
 hash=$(describe_inputs "${@:2}" | sha256sum | cut -c 1-16)
 shared=$(realpath -m "${BUILD:-build}")/java/$hash
 

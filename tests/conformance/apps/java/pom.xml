@@ -5,9 +5,9 @@
   <artifactId>service</artifactId>
   <version>0</version>
   <properties>
-    <tomcat.version>11.0.29</tomcat.version>
-    <jetty.version>12.1.15</jetty.version>
-    <spring.version>7.1.0</spring.version>
+    <tomcat.version>11.0.30</tomcat.version>
+    <jetty.version>12.1.16</jetty.version>
+    <spring.version>7.1.1</spring.version>
   </properties>
   <dependencies>
     <dependency>
@@ -38,7 +38,7 @@
     <dependency>
       <groupId>org.json</groupId>
       <artifactId>json</artifactId>
-      <version>20260814</version>
+      <version>20261213</version>
     </dependency>
     <dependency>
       <groupId>org.springframework</groupId>

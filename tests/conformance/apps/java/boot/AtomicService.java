@@ -47,11 +47,10 @@ class AtomicService {
         .principal(request -> request.getHeader("User"))
         .tenant(request -> request.getHeader("Tenant"))
         .temporaryStatuses(request -> request.getRequestURI().equals("/listed"), 410, 423, 503)
-        .onEvent(
-            event ->
-                System.err.println(
-                    "conformance event: %s %s %s"
-                        .formatted(event.kind(), event.status(), event.detail())));
+        .onEvent(event ->
+            System.err.println(
+                "conformance event: %s %s %s"
+                    .formatted(event.kind(), event.status(), event.detail())));
   }
 
   @PostMapping("/password")
@@ -128,17 +127,16 @@ class AtomicService {
   }
 
   private String execute(String sql) {
-    return jdbc.execute(
-        (Statement statement) -> {
-          try {
-            ResultSet rows = statement.execute(sql) ? statement.getResultSet() : null;
-            return rows != null && rows.next() ? rows.getString(1) : null;
-          } catch (SQLException error) {
-            if (HAS_FAILOVERS && "25006".equals(error.getSQLState())) {
-              pool.getHikariPoolMXBean().softEvictConnections();
-            }
-            throw error;
-          }
-        });
+    return jdbc.execute((Statement statement) -> {
+      try {
+        ResultSet rows = statement.execute(sql) ? statement.getResultSet() : null;
+        return rows != null && rows.next() ? rows.getString(1) : null;
+      } catch (SQLException error) {
+        if (HAS_FAILOVERS && "25006".equals(error.getSQLState())) {
+          pool.getHikariPoolMXBean().softEvictConnections();
+        }
+        throw error;
+      }
+    });
   }
 }

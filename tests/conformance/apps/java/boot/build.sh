@@ -9,8 +9,7 @@ folder=$(realpath "${1:?usage: build.sh FOLDER}")
 cd "$(dirname "$0")"
 
 export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" # a short run has no use for the optimizing compiler
-said=$(flock ~/.m2/repository mvn --batch-mode --quiet ${SPRING_BOOT:+"-Dboot.version=$SPRING_BOOT"} \
-  -DoutputDirectory="$folder/boot" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies 2>&1) ||
-  { echo "$said" >&2 && exit 1; }
+flock ~/.m2/repository mvn --batch-mode --quiet ${SPRING_BOOT:+"-Dboot.version=$SPRING_BOOT"} \
+  -DoutputDirectory="$folder/boot" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies >&2
 cp "$folder"/pg-idempotency-*.jar application.properties "$folder/boot"
-javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-classfile,-path -Werror -proc:none --release 17 -d "$folder/boot" -cp "$folder/boot/*" ./*.java
+javac -J-XX:TieredStopAtLevel=1 -Xlint:all,-classfile,-path -Werror -proc:none --release 25 -d "$folder/boot" -cp "$folder/boot/*" ./*.java

@@ -5,7 +5,7 @@
   <artifactId>boot-service</artifactId>
   <version>0</version>
   <properties>
-    <boot.version>4.2.0</boot.version>
+    <boot.version>4.2.1</boot.version>
   </properties>
   <dependencyManagement>
     <dependencies>
@@ -42,7 +42,7 @@
     <dependency>
       <groupId>org.json</groupId>
       <artifactId>json</artifactId>
-      <version>20260814</version>
+      <version>20261213</version>
     </dependency>
   </dependencies>
 </project>

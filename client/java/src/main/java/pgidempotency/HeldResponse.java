@@ -94,12 +94,11 @@ final class HeldResponse extends HttpServletResponseWrapper {
   Map<String, String> headersToStore() {
     var stored = new TreeMap<String, String>(String.CASE_INSENSITIVE_ORDER);
     headers()
-        .forEach(
-            (name, values) -> {
-              if (!values.equals(earlierHeaders.get(name))) { // each retry gets those anew
-                stored.put(name, String.join(", ", values));
-              }
-            });
+        .forEach((name, values) -> {
+          if (!values.equals(earlierHeaders.get(name))) { // each retry gets those anew
+            stored.put(name, String.join(", ", values));
+          }
+        });
     stored.remove("Set-Cookie");
     stored.remove(ErrorPage.HEADER);
     stored.put("Content-Type", Objects.toString(getContentType(), ""));
@@ -124,12 +123,11 @@ final class HeldResponse extends HttpServletResponseWrapper {
   /** Leaves only the headers of earlier filters. */
   void undoHandler() {
     reset();
-    earlierHeaders.forEach(
-        (name, values) -> {
-          if (!containsHeader(name)) { // Jetty keeps Date and Server
-            values.forEach(value -> addHeader(name, value));
-          }
-        });
+    earlierHeaders.forEach((name, values) -> {
+      if (!containsHeader(name)) { // Jetty keeps Date and Server
+        values.forEach(value -> addHeader(name, value));
+      }
+    });
   }
 
   /** Puts the reply on top of what the handler has made, and sends the result. */
@@ -142,12 +140,11 @@ final class HeldResponse extends HttpServletResponseWrapper {
     }
     reply
         .headers()
-        .forEach(
-            (name, value) -> {
-              if (!name.equalsIgnoreCase(ErrorPage.HEADER)) {
-                setHeader(name, value);
-              }
-            });
+        .forEach((name, value) -> {
+          if (!name.equalsIgnoreCase(ErrorPage.HEADER)) {
+            setHeader(name, value);
+          }
+        });
     if (reply.headers().containsKey(ErrorPage.HEADER)) {
       ErrorPage.send(real, getStatus(), reply.headers().get(ErrorPage.HEADER), framework);
       return;

@@ -62,12 +62,11 @@ final class OrmSession {
 
   boolean hasUnflushedWrite() {
     return entities()
-        .anyMatch(
-            entity ->
-                !entity.getValue().isExistsInDatabase()
-                    || entity.getValue().getStatus().isDeletedOrGone()
-                    || hasChanged(entity)
-                    || hasChangedCollection(entity));
+        .anyMatch(entity ->
+            !entity.getValue().isExistsInDatabase()
+                || entity.getValue().getStatus().isDeletedOrGone()
+                || hasChanged(entity)
+                || hasChangedCollection(entity));
   }
 
   boolean manages(Object object) {
