@@ -51,16 +51,12 @@ final class CanonicalJson {
   }
 
   private void write(Object value) {
-    if (value instanceof Map<?, ?> members) {
-      writeObject(members);
-    } else if (value instanceof List<?> items) {
-      writeArray(items);
-    } else if (value instanceof String text) {
-      writeString(text);
-    } else if (value instanceof Double number) {
-      out.append(CanonicalNumber.of(number));
-    } else {
-      out.append(value); // true, false or null
+    switch (value) {
+      case Map<?, ?> members -> writeObject(members);
+      case List<?> items -> writeArray(items);
+      case String text -> writeString(text);
+      case Double number -> out.append(CanonicalNumber.of(number));
+      case null, default -> out.append(value); // true, false or null
     }
   }
 

@@ -2,7 +2,6 @@ package pgidempotency;
 
 import java.util.List;
 import java.util.Map;
-import java.util.StringJoiner;
 import java.util.stream.Collectors;
 
 /** Writes the arguments of our SQL functions, so that the package needs no JSON library. */
@@ -11,15 +10,16 @@ final class Json {
 
   /** Takes a string, an integer, a boolean, or a list or a map of those. */
   static String of(Object value) {
-    if (value instanceof Map<?, ?> members) {
-      var object = new StringJoiner(", ", "{", "}");
-      members.forEach((name, member) -> object.add(of(name) + ": " + of(member)));
-      return object.toString();
-    }
-    if (value instanceof List<?> items) {
-      return items.stream().map(Json::of).collect(Collectors.joining(", ", "[", "]"));
-    }
-    return value instanceof String text ? quoted(text) : value.toString();
+    return switch (value) {
+      case Map<?, ?> members ->
+          members.entrySet().stream()
+              .map(member -> of(member.getKey()) + ": " + of(member.getValue()))
+              .collect(Collectors.joining(", ", "{", "}"));
+      case List<?> items ->
+          items.stream().map(Json::of).collect(Collectors.joining(", ", "[", "]"));
+      case String text -> quoted(text);
+      default -> value.toString();
+    };
   }
 
   private static String quoted(String text) {

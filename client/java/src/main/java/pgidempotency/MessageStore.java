@@ -34,12 +34,12 @@ final class MessageStore {
               + " Run \"migrations/migrate portable DATABASE --schema idempotency\".",
           "42883");
     }
-    String function = found.get(0);
+    String function = found.getFirst();
     this.schema = found.get(1);
     if (!function.equals(BEGIN_FUNCTION)) { // otherwise begin() reads the version too
       checkVersion(
           Installation.canReadVersion(function)
-              ? call(Installation.READ_VERSION).get(0)
+              ? call(Installation.READ_VERSION).getFirst()
               : Installation.FIRST_VERSION);
     }
   }
@@ -49,7 +49,7 @@ final class MessageStore {
     List<String> row =
         call(BEGIN, key.toString(), consumer, payloadHash, ttl.toMillis() + " milliseconds");
     checkVersion(row.get(1));
-    return row.get(0);
+    return row.getFirst();
   }
 
   void complete(UUID key) throws SQLException {

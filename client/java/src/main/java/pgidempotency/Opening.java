@@ -28,7 +28,7 @@ record Opening(Sender sender, String key, String action, List<String> fingerprin
     }
     members.put("key_format", "text");
     members.put("action", action);
-    members.put("fingerprint", fingerprints.get(0));
+    members.put("fingerprint", fingerprints.getFirst());
     if (fingerprints.size() > 1) {
       members.put("older_fingerprints", fingerprints.subList(1, fingerprints.size()));
     }
