@@ -319,10 +319,7 @@ def accept_many_items_at_once(folder, db):
 
 BROWSER = """
     // A browser for one page: its storage survives, and everything that happens has its line in the output.
-    import { webcrypto } from 'node:crypto';
     import fs from 'node:fs';
-    globalThis.crypto ??= webcrypto; // Node 18 does not have these two
-    globalThis.CustomEvent ??= class extends Event { constructor(type, { detail }) { super(type); this.detail = detail; } };
     const save = () => fs.writeFileSync('storage', JSON.stringify(localStorage));
     class Storage {
       getItem(name) { return this[name] ?? null; }

@@ -100,7 +100,7 @@ case $(language_of "${1%%,*}"):${MONITORING:-} in
     ;;
   *) echo "$1 cannot run with MONITORING=$MONITORING" >&2 && exit 2 ;;
 esac
-[ "$1" != next ] || packages+=("next@${NEXT_VERSION:-15}" pg react react-dom)
+[ "$1" != next ] || packages+=("next@${NEXT_VERSION:-16}" pg react react-dom)
 if [ "${#packages[@]}" != 0 ]; then
   install_node_services >/dev/null
   [ "$1" != next ] || rm "$work"/apps/{tsconfig.json,web/*.ts} # Next.js would install types for them

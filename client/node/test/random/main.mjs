@@ -6,7 +6,7 @@ import { refusals } from '../manual.mjs';
 import { LIMITS, judge } from './judge.mjs';
 import * as orms from './orms.mjs';
 import { pg } from './pg.mjs';
-import { programsFor, uses } from './programs.mjs';
+import { passes, programsFor, uses } from './programs.mjs';
 import { tablesWith } from './tables.mjs';
 
 const {
@@ -74,10 +74,7 @@ async function runOn(databases, driver, parameters) {
     isShrinking = true;
     throw new Error(`${driver}: ${reason} ${JSON.stringify(facts) ?? ''}`);
   });
-  const result = await fc.check(property, parameters);
-  if (result.failed)
-    console.log(`# ${result.errorInstance}\n# ${JSON.stringify(result.counterexample[0])}`);
-  return !result.failed;
+  return passes(property, parameters);
 }
 
 function printSummary() {

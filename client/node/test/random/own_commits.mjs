@@ -8,7 +8,7 @@ import { protect } from 'pg-idempotency';
 import { Run } from './interpreter.mjs';
 import * as orms from './orms.mjs';
 import { pg } from './pg.mjs';
-import { programsFor, uses } from './programs.mjs';
+import { passes, programsFor, uses } from './programs.mjs';
 import { TAKE, tablesWith } from './tables.mjs';
 
 const {
@@ -166,12 +166,11 @@ async function holds(check, driver, parameters) {
   const world = { plain: await connect(plainPool), behind: await connect(pool) };
   const programs = programsFor(world.plain).map((program) => ({ ...program, mode: 'key' }));
   const property = fc.property(programs, (program) => check(world, program));
-  const result = await fc.check(property, { ...parameters, plugins: [fc.beforeEach(takeRows)] });
-  if (result.failed) {
-    const lines = `${result.errorInstance}\n${JSON.stringify(result.counterexample[0])}`;
-    console.log(`${driver}: ${lines}`.replace(/^/gm, '# '));
-  }
-  return !result.failed;
+  // fast-check would call the result of a hook as its teardown.
+  const plugins = [fc.beforeEach(async () => void (await takeRows()))];
+  if (await passes(property, { ...parameters, plugins })) return true;
+  console.log(`# the driver was ${driver}`);
+  return false;
 }
 
 const drivers = RANDOM_DRIVERS.split(',');

@@ -128,3 +128,19 @@ export function uses(program, ...names) {
   const has = (one) => names.includes(one.do) || Boolean(one.body?.some(has));
   return program.actions.some(has);
 }
+
+/**
+ * Resolves with whether a property holds. If not, it prints the smallest program that fails.
+ * @param {fc.Property<[Program]>} property
+ * @param {fc.Parameters<[Program]>} parameters
+ * @returns {Promise<boolean>}
+ */
+export async function passes(property, parameters) {
+  try {
+    await fc.assert(property, parameters);
+    return true;
+  } catch (error) {
+    console.log(`${error.cause ?? ''}\n${error.message}`.replace(/^/gm, '# '));
+    return false;
+  }
+}
