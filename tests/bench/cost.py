@@ -7,7 +7,6 @@ Usage: cost.py [PATTERN-OF-TITLES]
 """
 
 import contextlib
-import importlib.util
 import re
 import subprocess
 import sys
@@ -37,22 +36,13 @@ class Case:
     trips: Trips
 
 
-def django_has_pipelines() -> bool:
-    """From version 4.2 on, it prefers psycopg 3."""
-    django = importlib.import_module("django")
-    return bool(django.VERSION >= (4, 2) and importlib.util.find_spec("psycopg"))
-
-
 def rails_has(method: str) -> bool:
     adapter = "ActiveRecord::ConnectionAdapters::AbstractAdapter"
     program = f"puts {adapter}.method_defined?(:{method})"
     return subprocess.check_output(["ruby", "-r", "active_record", "-e", program]) == b"true\n"
 
 
-if django_has_pipelines():
-    DJANGO, DJANGO_OWN = Trips(8, 13, 13, 13), Trips(8, 12, 12, 12)
-else:
-    DJANGO, DJANGO_OWN = Trips(8, 16, 19, 19), Trips(8, 18, 18, 18)
+DJANGO, DJANGO_OWN = Trips(8, 13, 13, 13), Trips(8, 12, 12, 12)
 # With verify_timeout, Rails does not ping a connection that was in use a moment ago.
 # With connection_retries, it needs no ping before its own BEGIN, because it can repeat that.
 PINGS = 0 if rails_has("verify_timeout") else 1

@@ -6,7 +6,6 @@ import contextvars
 import importlib.metadata
 import threading
 
-import django
 import pytest
 from database import effects, insert, new_key, stored_keys
 from django.core.handlers.asgi import ASGIHandler
@@ -59,7 +58,7 @@ class Visit:
         async def main():
             self.has_left, self.has_response = asyncio.Event(), asyncio.Event()
             self.time_is_over = asyncio.Event()
-            app = self.service.app if hasattr(self.service, "app") else django_application()
+            app = self.service.app if hasattr(self.service, "app") else ASGIHandler()
             try:
                 await asyncio.wait_for(scenario(app), PATIENCE)
             finally:
@@ -104,27 +103,6 @@ class Visit:
 
     def retry(self):
         return self.service.post(self.key)
-
-
-class CancellingHandler(ASGIHandler):
-    """Makes an older Django cancel the view at a hang-up, as Django 5 does."""
-
-    async def read_body(self, receive):
-        async def listen():
-            await receive()
-            self.view.cancel()
-
-        body = await super().read_body(receive)
-        self.listener = asyncio.ensure_future(listen())
-        return body
-
-    async def _get_response_async(self, request):
-        self.view = asyncio.current_task()
-        return await super()._get_response_async(request)
-
-
-def django_application():
-    return ASGIHandler() if django.VERSION >= (5, 0) else CancellingHandler()
 
 
 def run_as_a_server(coroutine):
@@ -183,7 +161,7 @@ def test_handler_commits_after_a_hang_up(visit, cancels):
 
 
 class CancelAtHangUp:
-    """A middleware that does what Django 5 does. It keeps the message to itself."""
+    """A middleware that does what Django does. It keeps the message to itself."""
 
     def __init__(self, app):
         self.app = app

@@ -3,37 +3,25 @@
 #
 #   versions.sh [oldest|newest [PYTEST-ARGUMENT...]]
 . "$(dirname "$0")/../../../tests/support/lib.sh"
+install_python_packages
 export PYTHONDONTWRITEBYTECODE=1 BUILD=$build COMBINATIONS=all
 
-# The oldest frameworks need the libraries of their time.
-oldest=('django==3.2.*' 'djangorestframework==3.14.*' flask==2.2.0 'werkzeug==2.2.*' fastapi==0.92.0 'anyio<4' 'sqlalchemy[asyncio]==1.4.40'
-  'psycopg2-binary==2.9.*' 'asyncpg==0.27.*' python-multipart==0.0.5 'django-ninja==0.22.*' 'flask-sqlalchemy==3.0.*' 'trio==0.22.*')
+# The oldest frameworks need the libraries of their time, as far as those run on this Python.
+oldest=(django==5.2.0 djangorestframework==3.16.0 flask==2.3.3 werkzeug==2.3.7 fastapi==0.92.0 'anyio<4' 'sqlalchemy[asyncio]==1.4.40'
+  psycopg2-binary asyncpg python-multipart==0.0.5 'django-ninja==0.22.*' 'flask-sqlalchemy==3.0.*' 'trio==0.22.*')
 newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-binary 'psycopg[binary]' asyncpg python-multipart django-ninja flask-sqlalchemy trio)
 
-# Debian's Python, and those of pyenv from 3.8 on, the oldest one first.
-pythons() {
-  local python
-  for python in python3 "${PYENV_ROOT:-$HOME/.pyenv}"/versions/3.*/bin/python; do
-    "$python" -c 'import sys; sys.version_info < (3, 8) or print(sys.version_info.minor, sys.executable)' 2>/dev/null || true
-  done | sort --numeric-sort | cut --delimiter=' ' --fields=2-
-}
-
-install_into() { # FOLDER PYTHON PACKAGE...
-  "$2" -m venv "$1"
-  "$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests alembic gunicorn uvicorn "${@:3}"
-  "$1/bin/python" --version
+install_into() { # FOLDER PACKAGE...
+  python3 -m venv "$1"
+  "$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests setuptools alembic gunicorn uvicorn "${@:2}"
   "$1/bin/pip" freeze | grep -iE '^(django|flask|fastapi|sqlalchemy|psycopg2?|asyncpg)(-binary)?=='
 }
 
-passes_with() { # NAME PYTHON DRIVER PACKAGE...
+passes_with() { # NAME DRIVER PACKAGE...
   local folder=$work/$1
-  install_into "$folder" "$2" "${@:4}"
-  test_that "the $1 versions" env DRIVER="$3" "$folder/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"
+  install_into "$folder" "${@:3}"
+  test_that "the $1 versions" env DRIVER="$2" "$folder/bin/python" -m pytest --quiet --tb=short --show-capture=no "${arguments[@]}"
   [ -z "$has_chosen_tests" ] || return 0
-  if [ "$1" = oldest ]; then # the services of the conformance program need a newer Python than the package
-    folder=$work/services
-    install_into "$folder" python3 "${@:4}"
-  fi
   test_that "the $1 versions conform" env GUNICORN="$folder/bin/gunicorn" tests/conformance/apps/run.sh django,flask,fastapi
 }
 
@@ -45,8 +33,8 @@ passes_between() { # PACKAGE FILE WORD: the tests of the file with that word in 
 
 arguments=("${@:2}") has_chosen_tests=${2:+yes}
 [ $# -gt 1 ] || arguments=(client/python/tests --override-ini 'python_files=test_*.py ninja_auth.py')
-[ "${1:-oldest}" != oldest ] || passes_with oldest "$(pythons | sed -n 1p)" psycopg2 "${oldest[@]}"
-[ "${1:-newest}" != newest ] || passes_with newest "$(pythons | tail -n 1)" psycopg "${newest[@]}"
+[ "${1:-oldest}" != oldest ] || passes_with oldest psycopg2 "${oldest[@]}"
+[ "${1:-newest}" != newest ] || passes_with newest psycopg "${newest[@]}"
 if [ "${1:-newest}" = newest ] && [ $# -le 1 ]; then
   test_that 'the newest versions recover from failovers' \
     env GUNICORN="$work/newest/bin/gunicorn" tests/conformance/apps/run.sh --failover django,flask,fastapi

@@ -284,13 +284,6 @@ def django_has_read_body(request: HttpRequest) -> bool:
     return bool(request._read_started)
 
 
-def django_reader(request: HttpRequest) -> Callable[[int], bytes]:
-    """request.read. The AsyncClient of older versions refuses to read more bytes than it has."""
-    stream, read = request._stream, request.read
-    is_sized = hasattr(stream, "__len__")
-    return lambda size: bytes(read(min(size, len(stream)) if is_sized else size))
-
-
 def django_stream(request: HttpRequest) -> Any:
     return request._stream
 

@@ -98,7 +98,7 @@ def keeping_body(request: HttpRequest) -> Iterator[None]:
 
     def pieces() -> Iterator[bytes]:
         private.django_swap_stream(request, stream)
-        body = _keep(request, BODY, private.django_reader(request), _limit_of(request))
+        body = _keep(request, BODY, request.read, _limit_of(request))
         private.django_swap_stream(request, copy)
         yield from body.pieces()
 
@@ -187,7 +187,7 @@ def _body_of(request: HttpRequest) -> Body | None:
     is_upload = request.content_type == MULTIPART
     is_unread = not private.django_has_read_body(request)
     if _is_long_but_allowed(request) or (is_upload and is_unread):
-        body = _keep(request, BODY, private.django_reader(request), _limit_of(request))
+        body = _keep(request, BODY, request.read, _limit_of(request))
         if _exceeds_limit_of_django(body.size) and not is_upload:
             raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
         return body
@@ -202,7 +202,7 @@ def _body_of(request: HttpRequest) -> Body | None:
 
 
 def _keys_of_long_form(request: HttpRequest, max_size: int, limits: Limits) -> list[str]:
-    body = _keep(request, BODY, private.django_reader(request), max_size)
+    body = _keep(request, BODY, request.read, max_size)
     if not form_parts.contains(body, FIELD.encode()):
         return []
     return keys_in_body(_content_type_of(request), body, limits)

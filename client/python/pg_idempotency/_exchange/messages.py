@@ -219,10 +219,8 @@ def is_refusal(status: int) -> bool:
 
 
 def phrase_of(status: int) -> str:
-    """The phrase of a status (RFC 9110 section 15). Python has older ones for two of them."""
-    newer = {413: "Content Too Large", 422: "Unprocessable Content"}
-    phrases: dict[int, str] = {**http.client.responses, **newer}
-    return phrases.get(status, "Error")
+    """The phrase of a status (RFC 9110 section 15)."""
+    return http.client.responses.get(status, "Error")
 
 
 def problem(

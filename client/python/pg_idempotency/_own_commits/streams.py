@@ -51,7 +51,7 @@ class StreamStart:
     async def read_async(self, stream: AsyncIterator[bytes]) -> None:
         try:
             while self.has_room:
-                self.add(await stream.__anext__())
+                self.add(await anext(stream))
         except StopAsyncIteration:
             self.has_ended = True
         except Exception as error:

@@ -100,9 +100,9 @@ class AsyncpgDeadline(Deadline):
         self._timer.cancel()
         if self._replaces_config:
             self._native._config = self._config
-        uncancel = getattr(self._task, "uncancel", None)  # since Python 3.11
-        if self.has_interrupted and uncancel is not None:
-            self.has_interrupted = uncancel() == 0  # or somebody else has cancelled the task too
+        if self.has_interrupted and self._task is not None:
+            # Somebody else may have cancelled the task too.
+            self.has_interrupted = self._task.uncancel() == 0
 
     def _wait_for(self, countdown: Countdown, wait_for_key: float) -> None:
         remaining = countdown.due - time.monotonic()
