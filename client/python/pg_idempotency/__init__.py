@@ -3,9 +3,8 @@
 Use one of the modules django, fastapi and flask.
 """
 
-from __future__ import annotations
-
-from typing import Any, Callable, NamedTuple, TypeVar
+from collections.abc import Callable
+from typing import Any, NamedTuple, TypeVar
 
 from pg_idempotency._base.context import Idempotency, current
 from pg_idempotency._base.installation import install

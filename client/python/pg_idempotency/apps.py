@@ -5,8 +5,6 @@ and would have to change with each release. The signal comes before the migratio
 those migrations can use our SQL functions.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.apps import AppConfig

@@ -18,7 +18,7 @@ import pathlib
 import subprocess
 import tempfile
 import zlib
-from typing import Iterator
+from collections.abc import Iterator
 
 import pytest
 from database import DATABASE, sql
@@ -104,7 +104,7 @@ def run(*command):
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def template():
     """A copy of this database is much quicker than another installation."""
     sql("CREATE DATABASE installed", database="postgres")
@@ -112,7 +112,7 @@ def template():
     return "installed"
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def create_database(name, effects):
     sql(f"CREATE DATABASE {name} TEMPLATE {template()}", database="postgres")
     sql(f"CREATE TABLE effects ({effects})", database=name)

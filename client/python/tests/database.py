@@ -9,7 +9,7 @@ import psycopg2
 DATABASE = "shop"
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def shared_connection(database):
     connection = psycopg2.connect(dbname=database)
     connection.autocommit = True

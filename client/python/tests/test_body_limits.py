@@ -5,7 +5,8 @@ import gzip
 import json
 import random
 import tracemalloc
-from typing import Any, Callable, Iterator
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 from database import new_key
@@ -15,12 +16,8 @@ from services import JSON, Middleware
 from pg_idempotency._fingerprint import bodies, forms
 from pg_idempotency._fingerprint.bodies import URLENCODED, Body, TooLarge
 from pg_idempotency._fingerprint.canonical_json import canonical, canonical_rows
-from pg_idempotency._fingerprint.fingerprint import (
-    ParsedForm,
-    Request,
-    fingerprint,
-    fingerprints_of,
-)
+from pg_idempotency._fingerprint.fingerprint import ParsedForm, Request, fingerprint
+from pg_idempotency._fingerprint.fingerprint import fingerprints_of
 from pg_idempotency._fingerprint.form_parts import read_form, without_boundary
 from pg_idempotency._fingerprint.limits import Limits
 
@@ -55,7 +52,7 @@ def random_text(chance: random.Random) -> str:
     return "".join(chance.choices('a[]{},:"\\\0\x7f\xe9\U0001f600', k=chance.randrange(6)))
 
 
-def random_value(chance: random.Random, depth: int) -> "tuple[object, int]":
+def random_value(chance: random.Random, depth: int) -> tuple[object, int]:
     """Returns it with its count of [ { , and : outside of strings."""
     if depth == 0:
         return random_text(chance), 0

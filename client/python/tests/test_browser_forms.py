@@ -8,8 +8,8 @@ import re
 import types
 import unittest
 import uuid
-from collections.abc import Iterator
-from typing import Callable, NamedTuple
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
 from urllib.parse import urlencode
 
 import manual
@@ -29,8 +29,8 @@ from flask.typing import ResponseReturnValue
 from sqlalchemy import create_engine, text
 
 import pg_idempotency.flask
-from pg_idempotency._base.keys import principal_id
 from pg_idempotency import forms
+from pg_idempotency._base.keys import principal_id
 
 PAGE = '<form method="post"><input name="sku">{{ FIELD }}{{ FIELD }}</form>'
 FIELD, MISSING = "idempotency_key", "missing"

@@ -18,7 +18,7 @@ ORPHAN = "INSERT INTO orders VALUES (1)"
 CUSTOMER = "INSERT INTO customers VALUES (1)"
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def database_with(installation):
     """PUBLIC may not use the schema of the SQL-only installation here."""
     name = f"deferred_{installation}"

@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import itertools
 import uuid
-from typing import Any, Iterator
+from collections.abc import Iterator
+from typing import Any
 
 import pytest
 from conftest import template

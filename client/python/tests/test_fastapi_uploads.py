@@ -2,7 +2,8 @@
 
 import asyncio
 import contextlib
-from typing import Any, AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable
+from typing import Any
 
 import anyio
 import pytest
@@ -37,7 +38,7 @@ async def signer(request: Request) -> str:
     raise HTTPException(401)
 
 
-async def upload(service: Any, key: str, pieces: "AsyncIterator[bytes] | None" = None) -> Any:
+async def upload(service: Any, key: str, pieces: AsyncIterator[bytes] | None = None) -> Any:
     async def counted() -> AsyncIterator[bytes]:
         for _ in range(3):
             service.sent += len(PIECE)
@@ -94,7 +95,7 @@ def test_stalled_uploads_for_the_principal_keep_nobody_waiting(start: Start, thr
     service = start("fastapi", principal=Depends(signer))
     service.app.post("/files")(size_of)
 
-    async def statuses() -> "list[int]":
+    async def statuses() -> list[int]:
         anyio.to_thread.current_default_thread_limiter().total_tokens = threads
         have_stalled, may_go_on = asyncio.Semaphore(0), asyncio.Event()
 
@@ -126,7 +127,7 @@ def test_dependency_gets_the_body_in_its_only_run(start: Start, kind: str) -> No
 
 
 def test_uploads_do_not_deadlock_over_a_connection(start: Start) -> None:
-    pool: "list[anyio.Lock]" = []
+    pool: list[anyio.Lock] = []
 
     async def principal(request: Request) -> str:
         async with pool[0]:
@@ -135,7 +136,7 @@ def test_uploads_do_not_deadlock_over_a_connection(start: Start) -> None:
     service = start("fastapi", principal=Depends(principal))
     service.app.post("/files")(size_of)
 
-    async def three_uploads() -> "list[int]":
+    async def three_uploads() -> list[int]:
         anyio.to_thread.current_default_thread_limiter().total_tokens = 2
         pool.append(anyio.Lock())
         responses = await asyncio.gather(*(upload(service, new_key()) for _ in range(3)))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import types
-from typing import Any, Callable, Iterator
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import flask
 import pytest

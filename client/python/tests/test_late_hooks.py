@@ -7,7 +7,8 @@ import contextlib
 import contextvars
 import functools
 import threading
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import django.db
 import fastapi

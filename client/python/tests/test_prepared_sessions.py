@@ -5,7 +5,8 @@ The conformance program has the rules for a middleware of Django.
 
 from __future__ import annotations
 
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import flask
 import pytest

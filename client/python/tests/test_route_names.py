@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Callable, Iterable
+from collections.abc import Callable, Iterable
+from typing import Any
 
 import django.http
 import django.urls
@@ -13,8 +14,8 @@ import services
 from rest_framework import routers, viewsets
 from test_warnings import warnings_in
 
-import pg_idempotency.fastapi
 import pg_idempotency._base.log
+import pg_idempotency.fastapi
 from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Routes
 

@@ -7,7 +7,8 @@ import functools
 import io
 import types
 import uuid
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import django.db
 import django.http
@@ -25,10 +26,10 @@ from test_warnings import warnings_in
 from werkzeug.middleware.dispatcher import DispatcherMiddleware
 from werkzeug.test import EnvironBuilder
 
+import pg_idempotency._base.log
 import pg_idempotency.django
 import pg_idempotency.fastapi
 import pg_idempotency.flask
-import pg_idempotency._base.log
 
 Start = Callable[..., Any]
 LATE, VISITOR, NEVER_MET, PARTIAL = "only after", "returned None", "never met", "only a part"

@@ -1,10 +1,8 @@
 """Tells from the stack who has called us, which the frameworks do not say."""
 
-from __future__ import annotations
-
 import inspect
+from collections.abc import Iterator
 from types import FrameType
-from typing import Iterator
 
 
 def calling_module(but: tuple[str, ...] = (), or_method_of: object = None) -> str | None:

@@ -1,10 +1,9 @@
 """The object that a handler finds as request.idempotency, and other code through current()."""
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
-from typing import Any, Callable, Iterator, Protocol
+from collections.abc import Callable, Iterator
+from typing import Any, Protocol
 
 _current: contextvars.ContextVar[Idempotency | None]
 _current = contextvars.ContextVar("idempotency", default=None)

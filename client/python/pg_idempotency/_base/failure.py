@@ -1,9 +1,7 @@
 """Errors of the database, and Doomed, the error for a request that cannot commit."""
 
-from __future__ import annotations
-
 import time
-from typing import Iterator
+from collections.abc import Iterator
 
 clock = time.monotonic
 

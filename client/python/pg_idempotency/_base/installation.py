@@ -1,11 +1,10 @@
 """Installs or updates the functions and the tables, in a migration of the application."""
 
-from __future__ import annotations
-
 import contextlib
 import pkgutil
 import warnings
-from typing import Any, Iterator
+from collections.abc import Iterator
+from typing import Any
 
 from pg_idempotency._base.quoting import literal
 

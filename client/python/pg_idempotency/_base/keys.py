@@ -3,8 +3,6 @@
 It also checks the ids of users, guests and tenants, which own the keys.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import uuid

@@ -1,7 +1,5 @@
 """The log of the package. Text from a client can neither forge a log line nor fill the memory."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import json

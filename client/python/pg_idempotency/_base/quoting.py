@@ -1,7 +1,5 @@
 """Quotes a value as an SQL literal, for statements that are sent without parameters."""
 
-from __future__ import annotations
-
 
 def literal(text: str | None) -> str:
     if text is None:

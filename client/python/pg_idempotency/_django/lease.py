@@ -3,9 +3,9 @@
 We must not close it if earlier code may have set something on it, such as a tenant's search_path.
 """
 
-from __future__ import annotations
-
-from typing import Any, Callable, ContextManager
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import Any
 
 from django.db import connections
 
@@ -33,7 +33,7 @@ class Lease:
         is_unused = private.django_is_unused(connection)
         self._prepared = None if is_unused else private.django_native(connection)
 
-    def watching_authentication(self) -> ContextManager[None]:
+    def watching_authentication(self) -> AbstractContextManager[None]:
         """Reading a user leaves a new connection to us, but any other statement may prepare it."""
         return private.django_wrapping(connections[self.using], self._execute)
 

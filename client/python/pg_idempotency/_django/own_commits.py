@@ -3,13 +3,13 @@
 That covers all database aliases, in each thread that has the request's context variables.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import threading
 import weakref
-from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence, TypeVar
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -22,9 +22,9 @@ from pg_idempotency._django.lease import Lease
 from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.raw_access import StandIn, mark_for
 from pg_idempotency._own_commits.statements import Call, is_plain_read
-from pg_idempotency._own_commits.watcher import HAS_WRITTEN, Watcher, active_watcher, watched_by
+from pg_idempotency._own_commits.watcher import HAS_WRITTEN, Watcher, active_watcher
 from pg_idempotency._own_commits.watcher import current_watcher, note_work_after_mark
-from pg_idempotency._own_commits.watcher import rolling_back_after_error
+from pg_idempotency._own_commits.watcher import rolling_back_after_error, watched_by
 from pg_idempotency._sql.driver import Driver, LentCursor, lend
 from pg_idempotency._sql.read_only import READ_ONLY
 from pg_idempotency._sql.sql_text import Text
@@ -45,7 +45,6 @@ BULK_METHODS = ("executemany", "copy_expert", "copy_from", "copy_to")
 # These packages take the connection of the driver, and write on it only where we see that.
 FRAMEWORK = ("django", "psycopg", "psycopg2")
 
-T = TypeVar("T")
 
 _lock = threading.Lock()
 # By the driver's connection, so that a new connection notices a Citus that was added meanwhile.
@@ -72,7 +71,7 @@ class DjangoConnections(Connections):
         opened = (one for one in connections.all() if private.django_native(one) is not None)
         return any(_has_open_writes(_driver_of(one, self.store)) for one in opened)
 
-    def run_alone(self, function: Callable[[Query], T]) -> T:
+    def run_alone[T](self, function: Callable[[Query], T]) -> T:
         connection = connections[self._using]
         if _is_free(connection, self.store):
             with _borrowing(connection):
@@ -150,7 +149,7 @@ def _is_free(connection: Any, store: Store) -> bool:
     return not driver.is_closed and driver.has_left_transaction
 
 
-def _run_on(connection: Any, store: Store, function: Callable[[Query], T]) -> T:
+def _run_on[T](connection: Any, store: Store, function: Callable[[Query], T]) -> T:
     connection.cursor().close()  # Django connects, and checks the health of an old one
     driver = _driver_of(connection, store)
 
@@ -282,7 +281,7 @@ class DjangoWatch:
         return _native_for_caller(connection, native)
 
 
-@functools.lru_cache(maxsize=None)  # once, when the first route needs it
+@functools.cache  # once, when the first route needs it
 def _watch_all_connections() -> None:
     private.django_watch(BaseDatabaseWrapper, DjangoWatch())
 
@@ -297,7 +296,7 @@ def _has_keys(watcher: Watcher, connection: Any) -> bool:
     return watcher.connections.has_keys(connection)
 
 
-def _statement(connection: Any, text: Text, call: Call) -> ContextManager[None]:
+def _statement(connection: Any, text: Text, call: Call) -> AbstractContextManager[None]:
     watcher = _watcher()
     if watcher is None or private.django_native(connection) is None:
         note_work_after_mark()

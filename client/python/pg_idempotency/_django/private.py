@@ -3,13 +3,13 @@
 tests/versions.sh tests these uses with the oldest and the newest versions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import inspect
 import sys
-from typing import Any, Callable, ContextManager, Iterator, Mapping, Protocol
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager
+from typing import Any, Protocol
 
 from django.http import HttpRequest, HttpResponse, QueryDict
 
@@ -116,7 +116,7 @@ def django_lent(connection: Any, lender: DjangoLender) -> Iterator[None]:
         attributes.update(before)
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def _allowing_row_locks(compiler: Any) -> Any:
     """Django refuses select_for_update() outside of atomic(). We hold its lock until the commit."""
 
@@ -146,7 +146,7 @@ class DjangoWatch(Protocol):
     def hook_before_others(self) -> Callable[[], object] | None:
         """Returns a function that has to run before a hook of on_commit(), if any."""
 
-    def connecting(self) -> ContextManager[None]:
+    def connecting(self) -> AbstractContextManager[None]:
         """Encloses connect()."""
 
     def native_for_caller(self, connection: Any, native: Any) -> Any:

@@ -1,11 +1,10 @@
 """Reads the hidden key field and the body of a Django request. The view can still read both."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import sys
-from typing import Any, BinaryIO, Callable, Iterator
+from collections.abc import Callable, Iterator
+from typing import Any, BinaryIO
 
 from django.conf import settings
 from django.core.exceptions import BadRequest, RequestDataTooBig
@@ -140,7 +139,7 @@ def _content_type_of(request: HttpRequest) -> str:
 def _length_of(request: HttpRequest) -> int | None:
     try:
         return int(request.META["CONTENT_LENGTH"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 
@@ -193,7 +192,7 @@ def _body_of(request: HttpRequest) -> Body | None:
         return body
     try:
         body = Body(request.body)
-    except (RequestDataTooBig, RawPostDataException):
+    except RequestDataTooBig, RawPostDataException:
         if not is_upload:
             raise
         return None
@@ -236,7 +235,7 @@ def _fields_of(request: HttpRequest) -> QueryDict:
             return QueryDict(request.body, encoding=request.encoding)
         with _parsed_copy(request, io.BytesIO(request.body)) as (fields, _):
             return fields
-    except (RawPostDataException, RequestDataTooBig):
+    except RawPostDataException, RequestDataTooBig:
         return request.POST if is_post else QueryDict()
     except MultiPartParserError:
         return QueryDict()

@@ -4,12 +4,11 @@ A credential may be valid only once, and each wrong password may be counted, so 
 result. The view authenticates again only where that could give another result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import sys
-from typing import Any, Callable, Mapping
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from django.db import connections
 from django.http import HttpRequest
@@ -124,7 +123,7 @@ class Authentication:
             raise busy from error
 
 
-@functools.lru_cache(maxsize=None)  # once
+@functools.cache  # once
 def _watch_authentication() -> None:
     def run(api_request: Any, authenticate: Callable[[], None]) -> None:
         kept = getattr(private.django_plain_request(api_request), KEPT, None)

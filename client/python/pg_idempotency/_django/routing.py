@@ -1,7 +1,5 @@
 """Finds the view of a request before Django does, and lets Django reuse that result."""
 
-from __future__ import annotations
-
 import functools
 
 from django.conf import settings
@@ -51,6 +49,6 @@ def _take_match(request: HttpRequest) -> ResolverMatch | None:
     return match
 
 
-@functools.lru_cache(maxsize=None)  # once
+@functools.cache  # once
 def _offer_matches() -> None:
     private.django_before_search(BaseHandler, _take_match)

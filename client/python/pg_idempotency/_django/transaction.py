@@ -4,11 +4,11 @@ The view sees that connection in autocommit mode, as it would without a key. The
 and its outermost atomic() blocks become savepoints.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
-from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
 
 from django.db import connections, router
 from django.db.transaction import atomic
@@ -59,7 +59,7 @@ class DjangoDatabase(Database):
     def transaction(self, log: RequestLog) -> Transaction:
         return DjangoTransaction(self, log)
 
-    def substitute_transaction(self) -> ContextManager[object] | None:
+    def substitute_transaction(self) -> AbstractContextManager[object] | None:
         return None if self.vendor == "postgresql" else atomic(self.lease.using)
 
     def release_connection(self) -> None:
@@ -204,7 +204,7 @@ class DjangoTransaction(Transaction):
         self._work.writes = either_writes(self._work.writes, Writes.MAYBE)
         return self._work
 
-    def _statement(self, text: Text, batch: Batch | None) -> ContextManager[str | None]:
+    def _statement(self, text: Text, batch: Batch | None) -> AbstractContextManager[str | None]:
         self.refuse_if_abandoned()
         if self.state is not State.LENT:  # the cursor has outlived the view
             return contextlib.nullcontext()

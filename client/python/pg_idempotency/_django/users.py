@@ -4,8 +4,6 @@ REST framework and Django Ninja authenticate inside of the view, which is too la
 the key, so we run their authentication earlier.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import sys

@@ -3,8 +3,6 @@
 That default, True, can harm an application.
 """
 
-from __future__ import annotations
-
 import enum
 
 from pg_idempotency._base.log import warn_once

@@ -4,15 +4,13 @@ This module knows no driver and no web framework. It reports facts to our SQL fu
 replies say what to do next. docs/protocol.md has the rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
 import functools
 import json
 import uuid
-from typing import Callable, Generic, Hashable
+from collections.abc import Callable, Hashable
 
 from pg_idempotency._base.context import Idempotency
 from pg_idempotency._base.failure import Doomed, MissingGrant
@@ -22,9 +20,9 @@ from pg_idempotency._exchange import keyed_transaction
 from pg_idempotency._exchange.excluded_steps import ExcludedSteps
 from pg_idempotency._exchange.handler import Attempt, Ending, Handler, Handling, Outcome, Roots
 from pg_idempotency._exchange.handler import Unavailable, unavailable
-from pg_idempotency._exchange.messages import R, HandlerResponse, KeyedRequest, OwnResponse
-from pg_idempotency._exchange.messages import Response, Route, problem, request_members, response_in
-from pg_idempotency._exchange.messages import EndlessStream, name_of_cookie
+from pg_idempotency._exchange.messages import EndlessStream, FrameworkResponse, HandlerResponse
+from pg_idempotency._exchange.messages import KeyedRequest, OwnResponse, Response, Route
+from pg_idempotency._exchange.messages import name_of_cookie, problem, request_members, response_in
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency._exchange.steps import Steps
 from pg_idempotency._exchange.turns import Turns
@@ -82,7 +80,7 @@ OUTCOME_UNKNOWN = (
 _turns = Turns()
 
 
-class Exchange(Generic[R]):
+class Exchange[R: FrameworkResponse]:
     """An adapter makes one for each request. R is the response of its framework."""
 
     def __init__(

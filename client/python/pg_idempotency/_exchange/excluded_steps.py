@@ -4,18 +4,16 @@ These steps call none of our SQL functions, so the rule exclude also helps if th
 missing or the role may not call them.
 """
 
-from __future__ import annotations
-
 import contextvars
 import json
-from typing import Awaitable, Callable, Generic
+from collections.abc import Awaitable, Callable
 
 from pg_idempotency._base.failure import DatabaseFailure, Doomed
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._exchange.handler import LOST_SESSION, Handling
 from pg_idempotency._exchange.hooks import Hooks
 from pg_idempotency._exchange.keyed_transaction import run_in
-from pg_idempotency._exchange.messages import R
+from pg_idempotency._exchange.messages import FrameworkResponse
 from pg_idempotency._exchange.runner import Runner
 
 Work = Callable[[], Awaitable[str]]  # returns the result of a step in JSON
@@ -23,7 +21,7 @@ Work = Callable[[], Awaitable[str]]  # returns the result of a step in JSON
 _is_in_step = contextvars.ContextVar("is_in_step", default=False)
 
 
-class ExcludedSteps(Generic[R]):
+class ExcludedSteps[R: FrameworkResponse]:
     """As with any request without a key, nothing runs twice."""
 
     def __init__(self, handling: Handling[R]) -> None:

@@ -1,11 +1,9 @@
 """Keeps the functions that a handler passes to on_commit(), until they are run or dropped."""
 
-from __future__ import annotations
-
 import collections
 import functools
 import threading
-from typing import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._exchange.runner import Runner

@@ -1,13 +1,12 @@
 """Framework-neutral requests and responses, and the arguments that describe them to PostgreSQL."""
 
-from __future__ import annotations
-
 import dataclasses
 import http.client
 import json
 import re
 import time
-from typing import Any, Callable, Generic, Iterable, Mapping, NoReturn, Protocol, Sequence, TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Generic, NoReturn, Protocol, TypeVar
 
 from pg_idempotency._base.keys import UUID, Guest
 from pg_idempotency._exchange.route_name import RouteName
@@ -40,10 +39,6 @@ class FrameworkResponse(Protocol):
     @property
     def headers(self) -> Headers:
         """We change them in place."""
-
-
-R = TypeVar("R", bound=FrameworkResponse)
-R_co = TypeVar("R_co", bound=FrameworkResponse, covariant=True)  # for OwnResponse
 
 
 @dataclasses.dataclass(frozen=True)
@@ -127,7 +122,7 @@ class KeyedRequest:
 
 
 @dataclasses.dataclass(frozen=True)
-class HandlerResponse(Generic[R]):
+class HandlerResponse[R: FrameworkResponse]:
     """The response of a handler. Without a key, nobody reads its headers and its body."""
 
     original: R  # the object of the framework
@@ -164,6 +159,10 @@ class HandlerResponse(Generic[R]):
         """Puts the headers and the body of the server on top of the handler's."""
         body = self.body if reply.body is None else reply.body
         return Response(self.status, reply.headers, body, self.original)
+
+
+# OwnResponse needs the covariance, which mypy does not infer for a dataclass.
+R_co = TypeVar("R_co", bound=FrameworkResponse, covariant=True)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -241,7 +240,9 @@ def problem(
     return Response(status, headers, json.dumps(document).encode())
 
 
-def as_problem(page: HandlerResponse[R], correlation_id: str) -> HandlerResponse[R]:
+def as_problem[R: FrameworkResponse](
+    page: HandlerResponse[R], correlation_id: str
+) -> HandlerResponse[R]:
     """Turns an error page of the framework into a problem document, which the server can store."""
     phrase = phrase_of(page.status)
     code = phrase.lower().replace(" ", "_")
@@ -311,7 +312,7 @@ def request_members(route: Route, request: KeyedRequest, correlation_id: str) ->
     return {name: value for name, value in members.items() if value}
 
 
-def response_facts(response: HandlerResponse[R], has_secret: bool) -> Facts:
+def response_facts[R: FrameworkResponse](response: HandlerResponse[R], has_secret: bool) -> Facts:
     headers: dict[str, list[str]] = {}
     for name, value in response.headers:
         headers.setdefault(name.title(), []).append(value)
@@ -340,7 +341,7 @@ def _id_in(body: bytes) -> str | None:
     """The id of a resource whose response does not go to the database."""
     try:
         document = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     resource_id = document.get("id") if isinstance(document, dict) else None
     return resource_id if isinstance(resource_id, str) and UUID.fullmatch(resource_id) else None

@@ -1,11 +1,9 @@
 """The name of a route in the log, as a pattern that can be copied into the option routes."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import re
-from typing import Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from pg_idempotency._base.log import warn_once
 from pg_idempotency._exchange.routes import INNER_PLACEHOLDER, Pattern

@@ -1,17 +1,16 @@
 """Runs a handler in steps. Each step is a short keyed transaction whose result is stored."""
 
-from __future__ import annotations
-
 import contextvars
 import json
-from typing import Callable, Generic
+from collections.abc import Callable
 
 from pg_idempotency._base.failure import Doomed
 from pg_idempotency._base.log import RequestLog
-from pg_idempotency._exchange.handler import Attempt, Ending, Handler, Handling, Outcome
-from pg_idempotency._exchange.handler import LOST_SESSION, Unavailable, failed, unavailable
+from pg_idempotency._exchange.handler import LOST_SESSION, Attempt, Ending, Handler, Handling
+from pg_idempotency._exchange.handler import Outcome, Unavailable, failed, unavailable
 from pg_idempotency._exchange.keyed_transaction import KeyedTransaction
-from pg_idempotency._exchange.messages import R, HandlerResponse, OwnResponse, response_in
+from pg_idempotency._exchange.messages import FrameworkResponse, HandlerResponse, OwnResponse
+from pg_idempotency._exchange.messages import response_in
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency._store.store import Facts, Members
 from pg_idempotency._transaction.transaction import State
@@ -25,7 +24,7 @@ class Stopped(Exception):
     """A step could not run. The client gets our error response, even if you catch this."""
 
 
-class Steps(Generic[R]):
+class Steps[R: FrameworkResponse]:
     """The steps of one request. Between two steps, the handler has no transaction."""
 
     def __init__(self, handling: Handling[R], request: Members) -> None:

@@ -3,12 +3,10 @@
 A retry that waits here needs no database connection. To have the turn means to be first in line.
 """
 
-from __future__ import annotations
-
 import threading
 import time
+from collections.abc import Hashable
 from concurrent.futures import Future
-from typing import Hashable
 
 from pg_idempotency._exchange.runner import Runner
 

@@ -3,9 +3,7 @@
 Each adapter fills in the cause and the remedy for its framework.
 """
 
-from __future__ import annotations
-
-from typing import Callable
+from collections.abc import Callable
 
 from pg_idempotency._base.keys import identifies, is_empty
 from pg_idempotency._base.log import RequestLog

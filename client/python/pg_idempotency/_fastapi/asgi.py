@@ -1,11 +1,11 @@
 """Reads and sends the bodies of Starlette's requests and responses, as ASGI messages."""
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib
-from typing import Any, AsyncIterator, Callable, ContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractContextManager
+from typing import Any
 
 from anyio.lowlevel import checkpoint
 from starlette.background import BackgroundTask, BackgroundTasks
@@ -118,11 +118,13 @@ def has_short_body(request: Request) -> bool:
     """Whether its Content-Length says that its recording needs no file."""
     try:
         return int(request.headers["Content-Length"]) <= bodies.IN_MEMORY
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return False
 
 
-def tasks_inside_of(context: ContextManager[object], background: BackgroundTask) -> BackgroundTasks:
+def tasks_inside_of(
+    context: AbstractContextManager[object], background: BackgroundTask
+) -> BackgroundTasks:
     """The same tasks. The context begins before them, and ends after them even if one fails."""
 
     async def run() -> None:

@@ -5,11 +5,9 @@ Task.cancel() interrupts such code, and before AnyIO 4.17 leaves a thread behind
 Task.cancel() for a request that AnyIO has cancelled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
-from typing import Iterator
+from collections.abc import Iterator
 
 from anyio import CancelScope
 from anyio.lowlevel import checkpoint_if_cancelled

@@ -1,7 +1,5 @@
 """Gets a principal, a guest or a tenant from FastAPI's Depends(), before the key is claimed."""
 
-from __future__ import annotations
-
 import contextlib
 import uuid
 from typing import Any

@@ -1,7 +1,5 @@
 """Turns an exception into the response that the application's exception handlers give it."""
 
-from __future__ import annotations
-
 import inspect
 from typing import Any
 

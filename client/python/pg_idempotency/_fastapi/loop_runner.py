@@ -1,12 +1,11 @@
 """The Runner for an event loop. It runs blocking code in SQLAlchemy's greenlet or in a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import contextlib
 import inspect
-from typing import Any, Awaitable, Callable, Coroutine, TypeVar, cast
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, cast
 
 import anyio
 from sqlalchemy.util import greenlet_spawn
@@ -16,8 +15,6 @@ from pg_idempotency._exchange.runner import Report, Runner
 from pg_idempotency._fastapi import threads
 from pg_idempotency._servers import hang_ups
 from pg_idempotency._transaction.event_loops import is_on_event_loop, running_task
-
-T = TypeVar("T")
 
 
 class LoopRunner(Runner):
@@ -49,10 +46,10 @@ class LoopRunner(Runner):
     async def admit(self) -> None:
         await self._admit()
 
-    async def begin(self, function: Callable[[], T]) -> T:
+    async def begin[T](self, function: Callable[[], T]) -> T:
         return cast(T, await self._begin(function))
 
-    async def query(self, function: Callable[[], T]) -> T:
+    async def query[T](self, function: Callable[[], T]) -> T:
         return cast(T, await self._query(function))
 
     async def commit(self, function: Callable[[], None], give_up: Callable[[], None]) -> None:
@@ -74,10 +71,10 @@ class LoopRunner(Runner):
     async def clean_up(self, function: Callable[[], None]) -> None:
         await _shielded(asyncio.ensure_future(self.query(function)))
 
-    async def to_its_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    async def to_its_end[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return await _shielded(hang_ups.start_task(coroutine))
 
-    async def wait_at_most(self, seconds: float, coroutine: Coroutine[Any, Any, T]) -> T | None:
+    async def wait_at_most[T](self, seconds: float, coroutine: Coroutine[Any, Any, T]) -> T | None:
         task = hang_ups.start_task(coroutine)
         with anyio.CancelScope(shield=True):
             await asyncio.wait([task], timeout=seconds)
@@ -139,7 +136,7 @@ class TrioRunner(LoopRunner):
         await threads.run_at_once(concurrent.futures.wait, [future], seconds)
 
 
-async def _shielded(task: asyncio.Task[T]) -> T:
+async def _shielded[T](task: asyncio.Task[T]) -> T:
     """After a timeout of AnyIO each await is cancelled, so the request would not wait for it."""
     with anyio.CancelScope(shield=True):
         await asyncio.shield(task)

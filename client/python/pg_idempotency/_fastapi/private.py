@@ -3,11 +3,10 @@
 tests/versions.sh tests these uses with the oldest and the newest versions.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
-from typing import Any, Callable, Mapping
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from starlette.datastructures import FormData
 from starlette.requests import Request

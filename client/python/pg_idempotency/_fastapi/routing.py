@@ -6,10 +6,9 @@ only on requests that have passed our middleware. We change no route object, bec
 application can include the same route.
 """
 
-from __future__ import annotations
-
 import functools
-from typing import Any, Awaitable, Callable
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 import starlette
 from fastapi import FastAPI, Request, Response
@@ -91,7 +90,7 @@ class WrapRoutes:
         return self._apps[id(included)][1]
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def _replace_handle() -> None:
     original = APIRoute.handle
 

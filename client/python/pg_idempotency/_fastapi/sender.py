@@ -4,11 +4,10 @@ Any of them may read the body, which the endpoint needs too. So they read a reco
 begins only when one of them asks, because a stranger's upload should be refused unread.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
-from typing import Any, Callable, Union
+from collections.abc import Callable
+from typing import Any
 
 from fastapi import Request
 from fastapi.routing import APIRoute
@@ -21,7 +20,7 @@ from pg_idempotency._fastapi import asgi, private, threads
 from pg_idempotency._fastapi.dependency import Dependency
 from pg_idempotency._fastapi.exceptions import response_to
 
-Source = Union[Callable[[Request], object], Dependency]
+Source = Callable[[Request], object] | Dependency
 
 
 def no_guest(request: Request) -> None:

@@ -3,8 +3,6 @@
 That is when they end in a request without a key.
 """
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -5,10 +5,9 @@ connection, the requests that have a connection could not go on. So a request ma
 before it begins, but it never waits for the thread that ends its transaction.
 """
 
-from __future__ import annotations
-
 import contextlib
-from typing import Any, AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable
+from typing import Any
 
 from anyio import CapacityLimiter, to_thread
 from anyio.lowlevel import RunVar

@@ -4,12 +4,11 @@ We wrap FastAPI.__call__, because only that method sees every request, including
 middleware answers. We warn only for applications that use protect() or our route class.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools
-from typing import Any, Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from typing import Any
 
 import fastapi.routing
 from fastapi import FastAPI, Request
@@ -110,7 +109,7 @@ def _is_write_with_key(scope: Scope) -> bool:
     return any(name.lower() in _headers for name, _ in scope.get("headers", ()))
 
 
-@functools.lru_cache(maxsize=None)  # so that we wrap the method only once
+@functools.cache  # so that we wrap the method only once
 def _replace_call() -> None:
     original = FastAPI.__call__
 

@@ -3,15 +3,14 @@
 A long body is kept in a temporary file, and read in pieces.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re
 import tempfile
 import threading
 import zlib
-from typing import IO, Any, BinaryIO, Callable, Iterable, Iterator, Protocol
+from collections.abc import Callable, Iterable, Iterator
+from typing import IO, Any, BinaryIO, Protocol
 
 PIECE = 2**16
 IN_MEMORY = 2**20  # bytes, after which a body moves to its file
@@ -169,7 +168,7 @@ def decoded(body: Body, content_encoding: str) -> Body | None:
     result = Body(limit=PARSED_MAX)
     try:
         result.add_all(_inflated(body.pieces(), window_bits))
-    except (zlib.error, TooLarge):
+    except zlib.error, TooLarge:
         result.close()
         return None
     return result

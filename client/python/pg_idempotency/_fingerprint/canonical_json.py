@@ -1,12 +1,11 @@
 """Canonical JSON (RFC 8785). It does not rely on recursion, as a body can nest 1,000 levels."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math
 import re
-from typing import Any, NoReturn, Sequence
+from collections.abc import Sequence
+from typing import Any, NoReturn
 
 MAX_DEPTH = 1000
 EXACT_DIGITS = 15  # a double holds each integer of this length

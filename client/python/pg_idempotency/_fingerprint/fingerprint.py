@@ -1,13 +1,12 @@
 """The fingerprint, which tells a retry from a new request. docs/fingerprint.md defines it."""
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import dataclasses
 import hashlib
 import re
-from typing import BinaryIO, Iterable, Sequence
+from collections.abc import Iterable, Sequence
+from typing import BinaryIO
 
 from pg_idempotency._fingerprint import bodies, forms
 from pg_idempotency._fingerprint.bodies import URLENCODED, Body, boundary_of, media_type_of

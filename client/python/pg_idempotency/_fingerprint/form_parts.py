@@ -1,18 +1,17 @@
 """Reads the fields and files of a form from its bytes, as docs/fingerprint.md says."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import itertools
 import re
 import sys
-from typing import Iterable, Iterator, NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from pg_idempotency._fingerprint import bodies
-from pg_idempotency._fingerprint.bodies import BLANKS, MULTIPART, URLENCODED, Body
-from pg_idempotency._fingerprint.bodies import boundary_of, media_type_of, parameters_of
+from pg_idempotency._fingerprint.bodies import BLANKS, MULTIPART, URLENCODED, Body, boundary_of
+from pg_idempotency._fingerprint.bodies import media_type_of, parameters_of
 from pg_idempotency._fingerprint.limits import Limits
 
 ALL_BUT_FORM_MARKS = bytes(byte for byte in range(256) if byte not in b"&%+[")

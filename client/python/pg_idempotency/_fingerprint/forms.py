@@ -1,7 +1,5 @@
 """Writes and finds the hidden field of a form, and has the pages for a refused form."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re
@@ -10,8 +8,8 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import BinaryIO
 
-from pg_idempotency._fingerprint.bodies import MULTIPART, PARSED_MAX, URLENCODED, Body
-from pg_idempotency._fingerprint.bodies import TooLarge, media_type_of
+from pg_idempotency._fingerprint.bodies import MULTIPART, PARSED_MAX, URLENCODED, Body, TooLarge
+from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency._fingerprint.form_parts import BrokenUpload, check_fields, find_values
 from pg_idempotency._fingerprint.limits import Limits
 

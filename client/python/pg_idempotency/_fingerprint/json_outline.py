@@ -3,13 +3,11 @@
 It holds one piece at a time, and leaves the loops over bytes to functions that are written in C.
 """
 
-from __future__ import annotations
-
 import array
 import codecs
 import itertools
 import re
-from typing import Iterator
+from collections.abc import Iterator
 
 from pg_idempotency._fingerprint.bodies import Body
 from pg_idempotency._fingerprint.limits import BeyondLimit, Limits

@@ -3,8 +3,6 @@
 A parsed value takes hundreds of bytes, so a limit on the size of a body does not bound the memory.
 """
 
-from __future__ import annotations
-
 import dataclasses
 
 from pg_idempotency._fingerprint import bodies

@@ -1,7 +1,5 @@
 """Notices if earlier code has consumed a part of a body, so that the fingerprint lacks it."""
 
-from __future__ import annotations
-
 import io
 from typing import BinaryIO
 

@@ -3,11 +3,10 @@
 tests/versions.sh tests these uses with the oldest and the newest versions.
 """
 
-from __future__ import annotations
-
 import copy
 import sys
-from typing import Any, Mapping
+from collections.abc import Mapping
+from typing import Any
 
 
 def flask_attributes(request: Any) -> dict[str, Any]:

@@ -4,13 +4,12 @@ The first use of request.stream or request.form fixes their size limits, which a
 to set. So we read the WSGI input, put its bytes back, and parse a copy of the request.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools
 import re
-from typing import Any, BinaryIO, Iterator
+from collections.abc import Iterator
+from typing import Any, BinaryIO
 from urllib.parse import quote
 
 import flask

@@ -1,10 +1,9 @@
 """Warns of writes with a key that succeed in a Flask application without reaching a view."""
 
-from __future__ import annotations
-
 import contextlib
 import types
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import flask
 

@@ -1,7 +1,5 @@
 """The time since this process loaded the package, or since it was forked."""
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -1,8 +1,7 @@
 """Marks the key before code uses the driver's connection directly, where we see no statements."""
 
-from __future__ import annotations
-
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 from pg_idempotency._own_commits.watcher import Watcher
 

@@ -1,7 +1,5 @@
 """Chooses how to mark the key for a handler's statement: with its commit, before it, or not."""
 
-from __future__ import annotations
-
 import enum
 import re
 

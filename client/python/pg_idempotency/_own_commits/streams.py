@@ -3,15 +3,11 @@
 If the stream is too long or fails, the client still gets what it would get without a key.
 """
 
-from __future__ import annotations
-
 import time
-from typing import AsyncIterator, Iterator, TypeVar
+from collections.abc import AsyncIterator, Iterator
 
 from pg_idempotency._exchange import messages
 from pg_idempotency._exchange.messages import HandlerResponse
-
-R = TypeVar("R", bound=messages.FrameworkResponse)
 
 
 class StreamStart:
@@ -57,7 +53,9 @@ class StreamStart:
         except Exception as error:
             self._error = error
 
-    def as_incomplete(self, response: R, status: int) -> HandlerResponse[R]:
+    def as_incomplete[R: messages.FrameworkResponse](
+        self, response: R, status: int
+    ) -> HandlerResponse[R]:
         return HandlerResponse(response, status, is_incomplete=True, has_work_left=self.goes_on)
 
     def followed_by(self, rest: Iterator[bytes]) -> Iterator[bytes]:

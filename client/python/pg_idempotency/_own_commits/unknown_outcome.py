@@ -1,7 +1,5 @@
 """Reports a request that an operator has to check: its outcome is unknown, or its key is lost."""
 
-from __future__ import annotations
-
 import json
 
 from pg_idempotency._base.log import RequestLog, quoted

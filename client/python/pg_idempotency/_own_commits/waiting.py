@@ -4,8 +4,6 @@ That attempt may have died in a crash, so its retries must not take all of our t
 request that runs in this process does not get here, because it waits in _exchange/turns.py.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import threading

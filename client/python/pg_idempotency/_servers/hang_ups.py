@@ -5,12 +5,12 @@ timeout, the handler commits nothing more. Only the outermost layer of an applic
 server's messages and the status that the client gets, so we wrap the application's __call__.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
-from typing import Any, Awaitable, Callable, ContextManager, Coroutine, MutableMapping, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine, MutableMapping
+from contextlib import AbstractContextManager
+from typing import Any
 
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.runner import has_background_threads
@@ -21,7 +21,6 @@ Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
-T = TypeVar("T")
 
 CLIENT = "pg_idempotency.client"  # in the scope
 DISCONNECT = "http.disconnect"
@@ -33,7 +32,7 @@ _tasks: set[asyncio.Task[Any]] = set()  # the event loop has only weak reference
 class Cancellation:
     """Passes the cancellation of a request on to the task in which we run its application."""
 
-    def scope(self) -> ContextManager[object]:
+    def scope(self) -> AbstractContextManager[object]:
         """Encloses the application in that task."""
         return contextlib.nullcontext()
 
@@ -75,7 +74,7 @@ def is_on_asyncio() -> bool:
         return False
 
 
-def start_task(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def start_task[T](coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Starts a task that can outlive its request. The shutdown of the application waits for it."""
     task = asyncio.create_task(coroutine, name="pg_idempotency")
     _tasks.add(task)
@@ -153,7 +152,7 @@ class Client:
             function()
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def _replace_call(
     application_class: Any, cancellation: Callable[[], Cancellation], adds_lifespan: bool
 ) -> None:

@@ -4,9 +4,8 @@ We count the bytes where they enter the framework, because a parser may not keep
 middleware may replace them.
 """
 
-from __future__ import annotations
-
-from typing import Any, Iterator, Mapping, MutableMapping
+from collections.abc import Iterator, Mapping, MutableMapping
+from typing import Any
 
 from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency._fingerprint.forms import TYPES

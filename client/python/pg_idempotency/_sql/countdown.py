@@ -1,7 +1,5 @@
 """A time limit that does not run out while the process is frozen or its event loop is blocked."""
 
-from __future__ import annotations
-
 import time
 
 LAST_STAGE = 1.0  # seconds

@@ -4,8 +4,6 @@ The statement then fails as on any lost connection. Cancelling it would need a s
 and would let a commit succeed without its synchronous standby.
 """
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import math

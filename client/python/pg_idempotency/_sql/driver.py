@@ -3,14 +3,14 @@
 Driver sends our own statements. LentCursor shows us a handler's statements before they run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import math
 import re
 import sys
-from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence, cast
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any, cast
 
 from pg_idempotency._base.failure import looks_lost, message_of, note_missed_deadline, sqlstate_of
 from pg_idempotency._base.log import logger, printable
@@ -21,7 +21,7 @@ from pg_idempotency._sql.sql_text import Text, text_of
 # Runs a statement without parameters on the connection of the request, and returns its rows.
 Run = Callable[[str], Sequence[Sequence[Any]]]
 # Encloses a statement. It yields the SQL to send in its place, if any.
-Enclose = Callable[[Text], ContextManager[Optional[str]]]
+Enclose = Callable[[Text], AbstractContextManager[str | None]]
 
 # The first argument of these methods is SQL.
 WITH_SQL = ("execute", "executemany", "copy_expert")
@@ -62,13 +62,13 @@ class Driver:
         """
         return Driver(self.dbapi, self.native, self.is_postgresql)
 
-    def deadline(self, wait_for_key: float = 0) -> ContextManager[None]:
+    def deadline(self, wait_for_key: float = 0) -> AbstractContextManager[None]:
         """Encloses a statement of ours, which may wait for a key for so many further seconds."""
         if self._timeout is None or self.is_closed:
             return NO_DEADLINE
         return self._within(self._timeout.seconds, wait_for_key)
 
-    def commit_deadline(self, wait_for_key: float = 0) -> ContextManager[None]:
+    def commit_deadline(self, wait_for_key: float = 0) -> AbstractContextManager[None]:
         """deadline() for a statement that commits, where only the application's timeout counts.
 
         A commit can wait for a standby, and its backend would stay if we closed the connection.
@@ -330,7 +330,7 @@ def lend(cursor: Any, statement: Enclose, kind: type[LentCursor] = LentCursor) -
     return lent
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def _also_of_type(kind: type, native: type) -> type[LentCursor]:
     """The functions of psycopg 2 in C, such as quote_ident, check the type of a cursor."""
     hidden = {name for name in vars(native) if not name.startswith("__")}

@@ -1,7 +1,5 @@
 """Limits how fast we replace read-only connections, because the new ones may be read-only too."""
 
-from __future__ import annotations
-
 import collections
 import math
 import threading

@@ -1,11 +1,10 @@
 """Reads the SQL of a handler far enough to know its effect on the transaction of the request."""
 
-from __future__ import annotations
-
 import enum
 import functools
 import re
-from typing import Callable, Iterator, NamedTuple
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 QUOTES_AND_COMMENTS = re.compile(
     r"""

@@ -1,14 +1,12 @@
 """One thread per process that interrupts statements, because psycopg has no timeout for them."""
 
-from __future__ import annotations
-
 import _thread
 import contextlib
 import math
 import os
 import threading
 import time
-from typing import Callable
+from collections.abc import Callable
 
 from pg_idempotency._sql.countdown import Countdown
 

@@ -10,7 +10,8 @@ import contextlib
 import contextvars
 import functools
 import sys
-from typing import TYPE_CHECKING, Any, Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
 
 from pg_idempotency._sql.driver import Hidden, is_server_side
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
@@ -380,7 +381,7 @@ class Psycopg3Connection(LentConnection):
                 block.__exit__(None, None, None)
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def _for_psycopg2(cursor: Any) -> type[LentConnection]:
     """Its functions in C take a connection or a cursor. Only a cursor can be made without I/O."""
     hidden = {name for name in vars(cursor) if not name.startswith("__")}

@@ -3,13 +3,12 @@
 We watch the engine's dialect, because each statement and each commit passes through it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os
 import threading
-from typing import Any, Callable, Iterable, Mapping, Sequence, TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
 
 from sqlalchemy import event, text
 from sqlalchemy.engine import Connection, Engine
@@ -21,8 +20,7 @@ from pg_idempotency._base.failure import sqlstate_of
 from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.raw_access import mark_for
 from pg_idempotency._own_commits.statements import Call
-from pg_idempotency._own_commits.watcher import Watcher, active_watcher, current_watcher
-from pg_idempotency._own_commits.watcher import watched_by
+from pg_idempotency._own_commits.watcher import Watcher, active_watcher, current_watcher, watched_by
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.read_only import DISCARDS_PER_SECOND, READ_ONLY
 from pg_idempotency._sql.sql_text import text_of
@@ -41,7 +39,6 @@ UNSEEN_DRIVER = (
     "retry can repeat its writes. Use await connection.get_raw_connection()."
 )
 
-T = TypeVar("T")
 
 _lock = threading.Lock()
 
@@ -83,7 +80,7 @@ class EngineConnections(Connections):
                 _watch_all_engines(self.is_async)
                 self._watch_dialect(self._unwatched.pop())
 
-    def run_alone(self, function: Callable[[Query], T]) -> T:
+    def run_alone[T](self, function: Callable[[Query], T]) -> T:
         for _ in range(DISCARDS_PER_SECOND):
             with self._engine_for_us().connect() as connection:
                 try:
@@ -95,7 +92,7 @@ class EngineConnections(Connections):
         with self._engine_for_us().connect() as connection:
             return self._run_on(connection, function)
 
-    def _run_on(self, connection: Connection, function: Callable[[Query], T]) -> T:
+    def _run_on[T](self, connection: Connection, function: Callable[[Query], T]) -> T:
         # asyncpg prepares a statement in a round trip of its own. Only a transaction keeps a pooler
         # such as PgBouncer from choosing another server for the next one.
         level = "READ COMMITTED" if self._engine.dialect.driver == "asyncpg" else "AUTOCOMMIT"
@@ -221,7 +218,7 @@ class DialectWatch:
 class EngineWatch:
     """The members of private.SQLAlchemyWatch."""
 
-    def connect(self, engine: Engine, connect: Callable[[], T]) -> T:
+    def connect[T](self, engine: Engine, connect: Callable[[], T]) -> T:
         """The listeners for a new connection are no part of the handler."""
         self.before_raw_access(engine)
         watcher = _watcher_for(engine)
@@ -280,7 +277,7 @@ def _watch_all_engines(is_async: bool) -> None:
         _watch_asynchronous_classes()
 
 
-@functools.lru_cache(maxsize=None)  # once for all engines
+@functools.cache  # once for all engines
 def _watch_classes() -> None:
     private.sqlalchemy_watch(EngineWatch())
     event.listen(Engine, "prepare_twophase", _mark_first)
@@ -288,7 +285,7 @@ def _watch_classes() -> None:
     event.listen(Session, "after_commit", _before_hooks_of_session, insert=True)
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def _watch_asynchronous_classes() -> None:
     private.sqlalchemy_before_raw_connection(_mark_first)
     private.sqlalchemy_before_raw_connection(_mark_first, of_engine=True)

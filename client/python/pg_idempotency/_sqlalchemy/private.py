@@ -3,11 +3,10 @@
 tests/versions.sh tests these uses with the oldest and the newest versions.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
-from typing import Any, Callable, Protocol
+from collections.abc import Callable
+from typing import Any, Protocol
 
 
 def sqlalchemy_connection(engine: Any, pooled: Any) -> Any:

@@ -7,14 +7,13 @@ so we repeat those settings when the session begins its next transaction.
 A scoped session serves other requests too, so we end only the transaction that we saw begin.
 """
 
-from __future__ import annotations
-
 import contextlib
 import contextvars
 import dataclasses
 import re
 import weakref
-from typing import Any, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 from pg_idempotency._base.log import warn_once
 from pg_idempotency._sql.sql_text import ONLY_CALLS, Writes, text_of

@@ -4,15 +4,14 @@ While a handler runs, engine.connect() gives it the connection of its request. S
 each engine.begin() of the handler takes part in the request's transaction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
 import functools
 import secrets
 import weakref
-from typing import Any, Callable, Iterator, Mapping, NamedTuple, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from sqlalchemy import event, text
 from sqlalchemy.engine import Connection, Engine
@@ -327,7 +326,7 @@ class EngineTransaction(Transaction):
 _clause_of = functools.lru_cache(maxsize=100)(text)
 
 
-@functools.lru_cache(maxsize=None)  # runs only once, because it affects all engines
+@functools.cache  # runs only once, because it affects all engines
 def _watch_raw_connections() -> None:
     """Makes AsyncConnection.get_raw_connection() prepare for the use of driver_connection.
 

@@ -1,7 +1,5 @@
 """Decides what follows an error of the database: another attempt, a 503 or a 500."""
 
-from __future__ import annotations
-
 import enum
 import random
 import re

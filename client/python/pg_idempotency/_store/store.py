@@ -1,19 +1,18 @@
 """The calls of idempotency_open, idempotency_mark and idempotency_close. See docs/protocol.md."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json
 import re
-from typing import Any, Callable, Dict, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
 
 from pg_idempotency._base.failure import Doomed, MissingGrant, message_of, sqlstate_of
 from pg_idempotency._base.quoting import literal
 from pg_idempotency._sql.deadlines import DEFAULT_TIMEOUT
 from pg_idempotency._sql.read_only import Discards
 
-Members = Dict[str, Any]
+Members = dict[str, Any]
 # Runs a statement with parameters such as :name, and returns its rows.
 Query = Callable[[str, Mapping[str, object]], Sequence[Sequence[Any]]]
 

@@ -1,7 +1,5 @@
 """Holds the advisory locks that a handler releases, until the request has committed."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pg_idempotency._sql.driver import Run

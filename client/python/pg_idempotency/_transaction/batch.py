@@ -3,8 +3,6 @@
 asyncpg has no way to do that. With psycopg 2 it is only safe if the handler's statement is a read.
 """
 
-from __future__ import annotations
-
 import abc
 import datetime
 import decimal
@@ -13,7 +11,9 @@ import inspect
 import re
 import sys
 import uuid
-from typing import Any, Callable, ContextManager, Iterator, Mapping, Optional, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
 
 from pg_idempotency._sql.driver import Driver, LentCursor, is_server_side, lend
 from pg_idempotency._sql.sql_text import Text, Writes
@@ -120,7 +120,7 @@ def _end_without_flush(pipeline: Any) -> None:
     pipeline._fetch_gen = send_and_fetch
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def _has_known_pipelines() -> bool:
     """We need a method, a queue and a function that psycopg does not document."""
     kind = sys.modules["psycopg"].Pipeline
@@ -223,7 +223,7 @@ def _has_execute_of(cursor: Any, module: str, name: str) -> bool:
 
 
 # Encloses a statement, and can add to its batch. It yields the SQL to send in its place, if any.
-EncloseBatch = Callable[[Text, Optional[Batch]], ContextManager[Optional[str]]]
+EncloseBatch = Callable[[Text, Batch | None], AbstractContextManager[str | None]]
 
 
 class BatchingCursor(LentCursor):

@@ -1,7 +1,5 @@
 """Tells whether the caller runs on an event loop. It needs no framework."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from typing import Any

@@ -4,10 +4,9 @@ If savepoints cannot give the result that separate connections would give, the g
 error, and the request cannot commit. Only this module sets and ends our savepoints.
 """
 
-from __future__ import annotations
-
 import contextlib
-from typing import Iterator, NoReturn
+from collections.abc import Iterator
+from typing import NoReturn
 
 from pg_idempotency._base.failure import DatabaseFailure, Doomed, sqlstate_of
 from pg_idempotency._sql.driver import Driver

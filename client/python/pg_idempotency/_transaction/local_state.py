@@ -4,8 +4,6 @@ A COMMIT checks deferred constraints, and ends SET LOCAL. This module also handl
 because a savepoint has no isolation level of its own.
 """
 
-from __future__ import annotations
-
 import re
 
 from pg_idempotency._base.failure import sqlstate_of

@@ -6,8 +6,6 @@ another transaction. A commit by the handler sends nothing: we release its savep
 next savepoint.
 """
 
-from __future__ import annotations
-
 import dataclasses
 
 from pg_idempotency._sql.driver import Driver, Run

@@ -4,13 +4,13 @@ The waiting only makes it rare that a rollback undoes another transaction's writ
 request cannot commit. savepoints.py notices such a loss in any order of statements.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
 import threading
-from typing import Any, Callable, ContextManager, Iterable
+from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
+from typing import Any
 
 from sqlalchemy.util import await_only
 
@@ -29,7 +29,7 @@ class Scheduler:
     """For an engine that is not asynchronous. A thread has the connection for a statement."""
 
     def __init__(self) -> None:
-        self.mutex: ContextManager[object] = threading.RLock()
+        self.mutex: AbstractContextManager[object] = threading.RLock()
         self._has_ended = threading.Event()
 
     def wait_for_connection(self, work: Work) -> None:

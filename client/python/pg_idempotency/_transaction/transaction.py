@@ -4,13 +4,13 @@ The methods of Transaction block. A subclass for each ORM gets the connection, a
 use it.
 """
 
-from __future__ import annotations
-
 import abc
 import contextlib
 import enum
 import math
-from typing import Any, Callable, ContextManager, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
 
 from pg_idempotency._base.failure import DatabaseFailure, Doomed, looks_lost, now
 from pg_idempotency._base.log import RequestLog
@@ -85,7 +85,7 @@ class Database(abc.ABC):
     def release_connection(self) -> None:
         """Gives back the connection that the request has used so far, as for its authentication."""
 
-    def substitute_transaction(self) -> ContextManager[object] | None:
+    def substitute_transaction(self) -> AbstractContextManager[object] | None:
         """The ORM's own transaction, for a database on which ours cannot run."""
         return None
 
@@ -119,7 +119,7 @@ class Transaction(abc.ABC):
         """Runs a statement with parameters such as :name."""
 
     @abc.abstractmethod
-    def _lending(self) -> ContextManager[object]:
+    def _lending(self) -> AbstractContextManager[object]:
         """Makes the ORM use our connection."""
 
     @abc.abstractmethod
@@ -312,7 +312,7 @@ class Transaction(abc.ABC):
     def _own_statements(self) -> Iterator[None]:
         try:
             yield
-        except (Doomed, DatabaseFailure):
+        except Doomed, DatabaseFailure:
             raise
         except Exception as error:
             is_lost = self.guard.driver.is_closed if self.guard else looks_lost(error)
