@@ -19,6 +19,9 @@ chroot "$machine" useradd --create-home --shell /bin/bash dev
 echo 'dev ALL=(ALL) NOPASSWD: ALL' >"$machine/etc/sudoers.d/dev"
 git clone --quiet . "$home/pg_idempotency"
 [ ! -e /root/.npmrc ] || cp /root/.npmrc "$home/.npmrc"
+# Debian's Python is too old for the package.
+test_that 'the newcomer has Python' micromamba create --yes --quiet --always-copy --prefix "$home/python" \
+  --override-channels --channel conda-forge "python=$(cat .python-version)"
 
 # The commands of these examples, except for make test, which tests this project. An indented line continues a command.
 # In an example that begins with a prompt, the other lines are output.
@@ -79,7 +82,7 @@ save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$
   commands_of node-install node-requests
   typed replays 'kill $!; wait'
 
-  typed 'dropdb --force shop' 'sudo apt-get install -y python3-venv' \
+  typed 'dropdb --force shop' 'export PATH=~/python/bin:$PATH PIP_CERT=/etc/ssl/certs/ca-certificates.crt' \
     'mkdir ~/flask && cd ~/flask && cp ~/pg_idempotency/client/examples/hello.py .'
   commands_of python-install python-requests
   typed replays 'kill $!; wait'
