@@ -1,4 +1,4 @@
-"""SQLAlchemy with psycopg 3. That needs SQLAlchemy 2, which versions.sh installs."""
+"""SQLAlchemy with psycopg 3. That needs SQLAlchemy 2."""
 
 import contextlib
 import importlib

@@ -8,12 +8,7 @@ In SQL, raise a notice or a warning in the transaction, for example from a trigg
 
     DO $$ BEGIN RAISE WARNING 'conformance: lose the reply to COMMIT'; END $$
 
-In Python 3.8 or later, put this folder on PYTHONPATH and use the class Direction(str, enum.Enum):
-    TO_SERVER = "to_server"
-    TO_SERVICE = "to_service"
-
-
-class Proxy:
+In Python, put this folder on PYTHONPATH and use the class Proxy:
 
     with contextlib.closing(Proxy(os.environ["PGHOST"], 5432, folder=folder)) as proxy:
         proxy.once("idempotency_close(", Fate.LOSE_REPLY)
