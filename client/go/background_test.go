@@ -15,7 +15,7 @@ func TestJobsShareOneGoroutineAndEndAfterTheOutage(t *testing.T) {
 	var b background
 	var isBack atomic.Bool
 	done, before := 0, runtime.NumGoroutine()
-	for i := 0; i < 1000; i++ {
+	for range 1000 {
 		b.add(job{try: func(time.Duration) error {
 			if !isBack.Load() {
 				return errAway

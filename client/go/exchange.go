@@ -130,7 +130,7 @@ func (e *exchange) open(
 		return nil, report.failure(err)
 	}
 	hashes, err := fingerprintsOf(r, body, e.once.options.BodyLimit)
-	if refusal := (*bodyError)(nil); errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*bodyError](err); ok {
 		return nil, report.refusal(refusal.reply)
 	} else if err != nil {
 		return nil, report.failure(err)

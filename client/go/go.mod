@@ -1,3 +1,3 @@
 module pg-idempotency/idempotency
 
-go 1.21
+go 1.27.0

@@ -3,6 +3,7 @@
 package idempotency
 
 import (
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -39,7 +40,7 @@ func headersToStore(response recording) http.Header {
 func trailersOf(sent, final http.Header) http.Header {
 	trailers := http.Header{}
 	for _, line := range sent.Values("Trailer") {
-		for _, name := range strings.Split(line, ",") {
+		for name := range strings.SplitSeq(line, ",") {
 			name = http.CanonicalHeaderKey(strings.TrimSpace(name))
 			trailers[name] = final[name]
 		}
@@ -66,9 +67,7 @@ func addStoredHeaders(headers http.Header, stored map[string]string) {
 
 func replaceHeaders(headers, with http.Header) {
 	clear(headers)
-	for name, values := range with {
-		headers[name] = values
-	}
+	maps.Copy(headers, with)
 }
 
 // In a value that is not UTF-8, all of our libraries store the bytes from 0x80 as U+EF80 to U+EFFF.

@@ -55,8 +55,8 @@ func (s *store) timeoutOr(fallback time.Duration) time.Duration {
 }
 
 func helpsNow(err error) bool {
-	var failure *databaseError
-	return errors.As(err, &failure) && failure.wasDiscarded ||
+	failure, ok := errors.AsType[*databaseError](err)
+	return ok && failure.wasDiscarded ||
 		isConnectionLost(err) || hasState(err, "40001", "40P01", "55P03") || haveMoved(err)
 }
 
@@ -81,8 +81,8 @@ func isConnectionLost(err error) bool {
 }
 
 func mayHaveCommitted(err error) bool {
-	var failure *databaseError
-	return errors.As(err, &failure) && failure.wasSent && isConnectionLost(err)
+	failure, ok := errors.AsType[*databaseError](err)
+	return ok && failure.wasSent && isConnectionLost(err)
 }
 
 // hasState reports whether the error's SQLSTATE begins with one of the prefixes.

@@ -1,14 +1,10 @@
-# Puts a go on the PATH that can build this module. Scripts source this file in the root of the checkout.
+# Ends the script unless go can build our modules. Scripts source this file in the root of the checkout.
 # shellcheck shell=bash
 
-command -v go >/dev/null || tests/support/packages.sh golang-go
-# From 1.21 on, Go fetches the version that go.mod names. Debian 12 has 1.19, which gets it from the same module.
-if [[ $(go env GOVERSION) =~ ^go1\.(1[0-9]|20) ]]; then
-  toolchain=golang.org/toolchain@v0.0.1-go$(sed -n 's/^go //p' tests/conformance/apps/go/go.mod).linux-$(go env GOARCH)
-  (cd / && go mod download "$toolchain")
-  toolchain=$(go env GOMODCACHE)/$toolchain
-  chmod -R a+x "$toolchain/bin" "$toolchain/pkg/tool"
-  PATH=$toolchain/bin:$PATH
+# Debian 12's Go is too old to fetch the version that go.mod names, so nothing is installed.
+if ! go -C client/go list -m >/dev/null; then
+  echo 'This needs Go 1.27 or later on the PATH, from https://go.dev/dl.' >&2
+  exit 1
 fi
 
 install_goose() { # FOLDER: it is added to the PATH
