@@ -1,8 +1,8 @@
-# Ends the script unless go can build our modules. Scripts source this file in the root of the checkout.
+# Ends the script unless go can build our modules. Scripts source this file.
 # shellcheck shell=bash
 
 # Debian 12's Go is too old to fetch the version that go.mod names, so nothing is installed.
-if ! go -C client/go list -m >/dev/null; then
+if ! go -C "$(dirname "${BASH_SOURCE[0]}")" list -m >/dev/null; then
   echo 'This needs Go 1.27 or later on the PATH, from https://go.dev/dl.' >&2
   exit 1
 fi
