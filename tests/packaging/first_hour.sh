@@ -19,7 +19,9 @@ chroot "$machine" useradd --create-home --shell /bin/bash dev
 echo 'dev ALL=(ALL) NOPASSWD: ALL' >"$machine/etc/sudoers.d/dev"
 git clone --quiet . "$home/pg_idempotency"
 [ ! -e /root/.npmrc ] || cp /root/.npmrc "$home/.npmrc"
-# Debian's Python is too old for the package.
+# Debian's Node and Python are too old for the packages.
+test_that 'the newcomer has Node' micromamba create --yes --quiet --always-copy --prefix "$home/node" \
+  --override-channels --channel conda-forge nodejs=26
 test_that 'the newcomer has Python' micromamba create --yes --quiet --always-copy --prefix "$home/python" \
   --override-channels --channel conda-forge "python=$(cat .python-version)"
 
@@ -77,7 +79,7 @@ save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$
 
   commands_of install-from-source
 
-  typed 'dropdb --force shop' 'sudo apt-get install -y nodejs npm' \
+  typed 'dropdb --force shop' 'export PATH=~/node/bin:$PATH NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt' \
     'mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .'
   commands_of node-install node-requests
   typed replays 'kill $!; wait'
