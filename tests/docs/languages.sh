@@ -3,10 +3,11 @@
 . "$(dirname "$0")/../support/lib.sh"
 install_python_packages
 
-tests/support/packages.sh default-jdk-headless maven nodejs npm php-cli php-pgsql ruby-pg
-command -v go >/dev/null || tests/support/packages.sh golang-go
-# Today's crates need a newer Rust than the first one of Debian 12.
-command -v cargo >/dev/null || tests/support/packages.sh cargo-web || tests/support/packages.sh cargo
+tests/support/packages.sh nodejs npm php-cli php-pgsql ruby-pg
+. tests/conformance/apps/go/toolchain.sh
+. tests/conformance/apps/java/toolchain.sh
+# Cargo itself refuses a compiler that is older than Cargo.toml says.
+command -v cargo >/dev/null || { echo 'This needs Rust 1.100 or later on the PATH, from https://rustup.rs.' >&2 && exit 1; }
 
 port=$(free_port)
 cluster=$work/c
@@ -107,7 +108,7 @@ cp tests/docs/languages/go.* "$sources"
 language Go "$sources/main" "$database sslmode=disable"
 
 mkdir "$work/java"
-test_that 'Java: the driver' mvn --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+test_that 'Java: the driver' mvn --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy \
   -Dartifact=org.postgresql:postgresql:42.7.15 -DoutputDirectory="$work/java"
 javac -d "$work/java" -cp "$work/java/*" "$sources"/{Main,KeyedRequest}.java
 language Java java -cp "$work/java:$work/java/*" Main "jdbc:postgresql://127.0.0.1:$port/postgres?user=postgres"

@@ -37,8 +37,8 @@ func KeyedRequest(ctx context.Context, pool *pgxpool.Pool, r Request,
 			isLost = connection.Conn().IsClosed()
 			return err
 		})
-		var failure *pgconn.PgError
-		isConflict := errors.As(err, &failure) && conflicts[failure.Code]
+		failure, ok := errors.AsType[*pgconn.PgError](err)
+		isConflict := ok && conflicts[failure.Code]
 		if err == nil || attempt == 4 || !(isConflict || isLost) {
 			return response, err
 		}
