@@ -26,3 +26,8 @@ for age in ${1:-oldest previous newest}; do
     {savepoints,commits,hooks,forms,own_commits_mark}.test.mjs tool.test.mts
   test_that "$age: Next.js ${next[$age]}" env NEXT_VERSION="${next[$age]}" tests/conformance/apps/run.sh next
 done
+
+if [ "${1:-previous}" = previous ]; then
+  web='react-router@7 react@19 @sveltejs/kit@2 @sveltejs/vite-plugin-svelte@5 vite@6 svelte@5'
+  test_that "previous: the forms with $web" env NODE_PACKAGES="$web" client/node/test/apps/run.sh actions.test.mjs
+fi

@@ -12,11 +12,11 @@
 # OTHER_PACKAGE      the folder of another version of the package
 . "$(dirname "$0")/../prepare.sh"
 
+locked() { echo "$1@$(node --print "require('$work/node_modules/$1/package.json').version")"; } # PACKAGE
+
 install_heavy_orms() {
-  # MikroORM would bring pg 8.20, whose client hangs after a value that it cannot send.
-  local pg
-  pg=$(node --print "require('$work/node_modules/pg/package.json').version")
-  npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$tests/random" "pg@$pg" \
+  # MikroORM would bring pg 8.20, whose client hangs after a value that it cannot send, and Prisma fast-check 3.
+  npm install --silent --no-audit --no-fund --ignore-scripts --prefix "$tests/random" "$(locked pg)" "$(locked fast-check)" \
     typeorm@1 sequelize@6 @mikro-orm/postgresql@6 prisma@7 @prisma/client@7 @prisma/adapter-pg@7
   printf '%s\n' 'generator client {' 'provider = "prisma-client-js"' 'output = "prisma_client"' '}' \
     'datasource db {' 'provider = "postgresql"' '}' 'model rows {' 'id Int @id' '}' \
