@@ -58,8 +58,12 @@ go_example() (
   [ "$responses" = $'order 1\norder 1' ]
 )
 
-# A user of Maven names the new version in the project's file.
+# A user of Maven names the new version in the project's file, and follows the upgrade steps: a newer
+# JDK, and idempotency_grant. The release's formatter cannot judge today's sources, so java.package does.
 java_example() {
+  sed -i "s/ IN ROLE idempotency_app'/' \"SELECT FROM idempotency_grant('service')\"/" "$tree/tests/support/lib.sh"
+  sed -i "s|^tests/support/packages.sh default-jdk-headless maven|. '$PWD/$apps/java/toolchain.sh'|" "$tree/$apps/java/build.sh"
+  sed -i '/google-java-format/d; /packages.sh python3-pytest/d; s|/usr/bin/python3|python3|' "$tree/client/java/tests/run.sh"
   sed -i "s|<version>$last.0<|<version>$version.0<|" "$tree/client/java/example/pom.xml" &&
     "$tree/client/java/tests/run.sh" -k test_retry_gets_the_first_order
 }
