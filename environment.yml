@@ -5,11 +5,12 @@ channels:
   - nodefaults
 dependencies:
   - cli11
-  - cmake >=3.25
+  - cmake >=4.4
   - coreutils # for timeout, which macOS lacks
   - cpp-httplib
   - curl
-  - cxx-compiler
+  - sel(linux): gxx >=16
+  - sel(osx): cxx-compiler
   - gmock
   - gtest
   - libboost-headers # for idempotency-verify, which make install adds
@@ -19,5 +20,5 @@ dependencies:
   - pkg-config
   - postgresql >=18 # an older build of conda-forge takes extensions only from its own folder
   - prometheus-cpp
-  - python
+  - python >=3.15
   - yaml-cpp

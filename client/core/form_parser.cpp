@@ -83,7 +83,7 @@ std::optional<std::string> file_name_in(std::string_view disposition) {
 
 /// @param text all between two delimiters
 std::optional<FormPart> parse_form_part(std::string_view text) {
-    if (text.find("\r\n\r\n") == std::string_view::npos) {
+    if (!text.contains("\r\n\r\n")) {
         return std::nullopt;
     }
     std::string_view head = take_until(text, "\r\n\r\n");

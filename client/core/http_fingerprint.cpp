@@ -112,7 +112,7 @@ private:
 
     /// The number keeps the order that has a meaning, so the lines can be sorted.
     std::string numbered(std::string name) {
-        if (name.find("[]") == std::string::npos) {
+        if (!name.contains("[]")) {
             if (ends_with_index(name)) {
                 return name;
             }

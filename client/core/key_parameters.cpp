@@ -38,7 +38,7 @@ private:
 
     /// Takes a character of this kind, or one of these signs.
     bool take_one(bool (*is_kind)(char), std::string_view signs = "") {
-        const bool fits = !rest_.empty() && (is_kind(rest_[0]) || signs.find(rest_[0]) != std::string_view::npos);
+        const bool fits = !rest_.empty() && (is_kind(rest_[0]) || signs.contains(rest_[0]));
         rest_.remove_prefix(fits ? 1 : 0);
         return fits;
     }

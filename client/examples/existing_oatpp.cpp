@@ -1,7 +1,7 @@
 // A service on oat++ 1.3.1 and plain libpq, which AtMostOnce makes safe to retry. Copy the first part into your
 // service. It suits the simple API of oat++, and not the asynchronous one, because AtMostOnce blocks.
 //
-// Compile it as C++20, with the flags of oat++ and those of `pkg-config --cflags --libs idempotency libpq`.
+// Compile it as C++23, with the flags of oat++ and those of `pkg-config --cflags --libs idempotency libpq`.
 #include <idempotency/at_most_once.hpp>
 
 #include <libpq-fe.h>

@@ -1,6 +1,6 @@
 // A service on Pistache and plain libpq, which AtMostOnce makes safe to retry. Copy the first part into your service.
 //
-//     g++ -std=c++20 existing_pistache.cpp $(pkg-config --cflags --libs idempotency libpistache libpq) -pthread
+//     g++ -std=c++23 existing_pistache.cpp $(pkg-config --cflags --libs idempotency libpistache libpq) -pthread
 #include <idempotency/at_most_once.hpp>
 
 #include <libpq-fe.h>

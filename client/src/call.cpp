@@ -85,7 +85,7 @@ std::optional<Problem> Call::find_key() {
             " authenticate them as Actor::of(id). For a visitor, use Actor::guest(id).");
         return std::nullopt;
     }
-    if (!operation.allows_query && http.target.find('?') != std::string::npos) {
+    if (!operation.allows_query && http.target.contains('?')) {
         return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
     }
     require_action(operation);

@@ -11,9 +11,7 @@ namespace {
 constexpr std::string_view below_c0 = "\xEE\xBE";
 constexpr std::string_view from_c0 = "\xEE\xBF";
 
-bool looks_escaped(std::string_view bytes) {
-    return bytes.find(below_c0) != std::string_view::npos || bytes.find(from_c0) != std::string_view::npos;
-}
+bool looks_escaped(std::string_view bytes) { return bytes.contains(below_c0) || bytes.contains(from_c0); }
 
 }  // namespace
 

@@ -110,7 +110,7 @@ std::string on_one_line(std::string_view text) {
 /// what to do, and quote nothing from the request.
 bool has_deleted_its_principal(const Error& error) {
     return error.sqlstate() == sqlstate::key_not_in_progress &&
-           std::string_view(error.what()).find("own principal") != std::string_view::npos;
+           std::string_view(error.what()).contains("own principal");
 }
 
 bool is_cut_off(const Error& error) { return dynamic_cast<const retry::CutOff*>(&error) != nullptr; }
@@ -118,15 +118,14 @@ bool is_cut_off(const Error& error) { return dynamic_cast<const retry::CutOff*>(
 /// Whether a word of the message begins with our prefix. In Korean it is the first word. A quoted name does not count,
 /// because that is how row-level security names a table, and no grant cures its errors.
 bool names_object_of_ours(std::string_view message) {
-    return message.starts_with("idempotency_") || message.find(" idempotency_") != std::string_view::npos;
+    return message.starts_with("idempotency_") || message.contains(" idempotency_");
 }
 
 /// Returns advice for the log on how to fix an error, or an empty string for most errors. The advice is needed where
 /// the error's own message is kept out of the log, or names no fix.
 std::string remedy_for(const Error& error) {
     const std::string& code = error.sqlstate();
-    const bool names_our_function =
-        std::string_view(error.what()).find("idempotency_begin_request") != std::string_view::npos;
+    const bool names_our_function = std::string_view(error.what()).contains("idempotency_begin_request");
     if ((code == "42883" && names_our_function) || code == sqlstate::table_not_expected) {
         return "The database lacks the functions or the tables of pg_idempotency. " + std::string(how_to_install);
     }

@@ -47,7 +47,7 @@ std::string code_of(const http::Response& refusal) {
 
 bool claims_success(const http::Response& response) {
     const bool is_page = response.headers.get("Content-Type").value_or("").starts_with("text/html");
-    return response.status <= 303 && !(is_page && response.body.find("<form") != std::string::npos);
+    return response.status <= 303 && !(is_page && response.body.contains("<form"));
 }
 
 }  // namespace idempotency

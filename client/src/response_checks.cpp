@@ -94,7 +94,7 @@ void require_text(const http::Response& response) {
 }
 
 bool is_text(std::string_view bytes) {
-    if (bytes.find('\0') != std::string_view::npos) {
+    if (bytes.contains('\0')) {
         return false;
     }
     if (std::ranges::all_of(bytes, [](char c) { return static_cast<unsigned char>(c) < 0x80; })) {

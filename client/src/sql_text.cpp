@@ -167,9 +167,8 @@ using detail::take_keyword;
 using detail::upper_case_of;
 
 bool mentions(std::string_view sql, std::string_view name) {
-    // Clang 14 cannot compile std::ranges::search of libstdc++.
     const auto matches = [](char given, char wanted) { return upper_case_of(given) == wanted; };
-    return std::search(sql.begin(), sql.end(), name.begin(), name.end(), matches) != sql.end();
+    return !std::ranges::search(sql, name, matches).empty();
 }
 
 /// Whether the SQL contains this name, in upper or lower case. The name must have an underscore, because we search for

@@ -169,8 +169,6 @@ std::string_view value_in(std::string_view message) {
     return {};
 }
 
-bool contains(std::string_view text, std::string_view value) { return text.find(value) != std::string_view::npos; }
-
 }  // namespace
 
 std::string with_request(std::string_view statement, std::string_view then) {
@@ -207,7 +205,7 @@ bool is_about(const http::Request& request, const Error& error) {
         return false;
     }
     const std::string_view value = value_in(error.what());
-    if (value.empty() || contains(request.body, value) || contains(request.target, value)) {
+    if (value.empty() || request.body.contains(value) || request.target.contains(value)) {
         return true;
     }
     // The request body may contain the rejected value with JSON escapes. So serialize the value and the body in the
@@ -217,7 +215,7 @@ bool is_about(const http::Request& request, const Error& error) {
     const std::string quoted = json(value).dump(-1, ' ', false, replace);
     const json document = json::parse(request.body, nullptr, false);
     return !document.is_discarded() &&
-           contains(document.dump(-1, ' ', false, replace), std::string_view(quoted).substr(1, quoted.size() - 2));
+           document.dump(-1, ' ', false, replace).contains(std::string_view(quoted).substr(1, quoted.size() - 2));
 }
 
 }  // namespace idempotency

@@ -130,7 +130,7 @@ class Clock:
     def __init__(self, folder: Path) -> None:
         library = folder / "clock.so"
         source = Path(__file__).resolve().with_name("sizing_clock.cpp")
-        output_of("c++", "-std=c++20", "-O2", "-shared", "-fPIC", "-o", library, source)
+        output_of("c++", "-std=c++23", "-O2", "-shared", "-fPIC", "-o", library, source)
         self._file = folder / "clock"
         self._file.write_bytes(struct.pack("q", 0))
         self._seconds_ahead = 0

@@ -58,7 +58,7 @@ own_transaction() {
   sql shop "$(example setup-service-path)"
   local -x PGHOST=localhost PGUSER=shop_app
   # shellcheck disable=SC2046
-  g++ -std=c++20 client/examples/own_transaction.cpp -o "$work/own" $(pkg-config --cflags --libs idempotency libpq) &&
+  g++ -std=c++23 client/examples/own_transaction.cpp -o "$work/own" $(pkg-config --cflags --libs idempotency libpq) &&
     "$work/own" >"$work/first" && "$work/own" >"$work/second" &&
     diff <(cat "$work/first" <(echo 'Idempotent-Replay: true') | sort) <(sort "$work/second")
 }
@@ -67,7 +67,7 @@ at_most_once_tutorial() {
   sed -n '/^#pragma/q; s|^//     ||p; s|^//$||p' client/include/idempotency/at_most_once.hpp |
     awk -v RS= '/;/' >"$work/tutorial.inc"
   # shellcheck disable=SC2046
-  g++ -std=c++20 -Wall -Wextra -I"$work" tests/docs/tutorial.cpp -o "$work/tutorial" -lsoci_core -lsoci_postgresql \
+  g++ -std=c++23 -Wall -Wextra -I"$work" tests/docs/tutorial.cpp -o "$work/tutorial" -lsoci_core -lsoci_postgresql \
     $(pkg-config --cflags --libs idempotency libpq) || return 1
   local body='{"sku": "A:1 '\''ä'\''"}'
   PGOPTIONS='-c idempotency.key_format=text' "$work/tutorial" | diff <(printf '%s\n' order charge order "$body" "$body") -
@@ -128,7 +128,7 @@ compiles() { # CPP-FILE...: each in a scope of its own
     echo '}'
   } >"$work/example.cpp"
   # shellcheck disable=SC2046
-  g++ -std=c++20 -Wall -Wextra -fsyntax-only $(pkg-config --cflags idempotency cpp-httplib) "$work/example.cpp"
+  g++ -std=c++23 -Wall -Wextra -fsyntax-only $(pkg-config --cflags idempotency cpp-httplib) "$work/example.cpp"
 }
 # The headers take the time, so all blocks are compiled together. The reader has built the whole programs.
 mapfile -t fragments < <(find "$parts" -name '*.cpp' -exec grep -LE '^(int main|TEST\()' {} + | sort)

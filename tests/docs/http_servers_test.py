@@ -179,7 +179,7 @@ def build(library_flags: list[str], tmp_path_factory: pytest.TempPathFactory) ->
         text = (EXAMPLES / example).read_text()
         source.write_text(re.sub(r'"127.0.0.1(", \d+|:8080")', f'"127.0.0.1", {port}', text))
         program, flags = source.with_suffix(""), library_flags + flags_of_server(example)
-        run("g++", "-std=c++20", "-Wall", "-Wextra", "-Werror", source, "-o", program, *flags)
+        run("g++", "-std=c++23", "-Wall", "-Wextra", "-Werror", source, "-o", program, *flags)
         return str(program)
 
     return lambda example: Program([compiled(example)], free_port())

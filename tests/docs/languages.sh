@@ -3,7 +3,7 @@
 . "$(dirname "$0")/../support/lib.sh"
 install_python_packages
 
-tests/support/packages.sh nodejs npm php-cli php-pgsql ruby-pg
+tests/support/packages.sh php-cli php-pgsql ruby-pg
 . tests/conformance/apps/go/toolchain.sh
 . tests/conformance/apps/java/toolchain.sh
 # Cargo itself refuses a compiler that is older than Cargo.toml says.

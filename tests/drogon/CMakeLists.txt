@@ -1,8 +1,8 @@
 # The services that test the driver for Drogon. They use the library as an application does.
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(drogon_tests LANGUAGES CXX)
 
-set(CMAKE_CXX_STANDARD 20)
+set(CMAKE_CXX_STANDARD 23)
 set(CMAKE_CXX_EXTENSIONS OFF)
 add_compile_options(-Wall -Wextra -Wshadow -Werror)
 add_subdirectory(../../client idempotency EXCLUDE_FROM_ALL)

@@ -27,7 +27,7 @@ fi
 has_one_error_with_drogon_1_8() {
   mkdir -p "$work/old/drogon"
   printf '#define MAJOR 1\n#define MINOR 8\n#define PATCH 7\n' >"$work/old/drogon/version.h"
-  ends_with 1 'needs Drogon 1.9.0 or later' c++ -std=c++20 -fsyntax-only -I"$work/old" -xc++ - <<<'#include "client/include/idempotency/adapters/drogon.hpp"' &&
+  ends_with 1 'needs Drogon 1.9.0 or later' c++ -std=c++23 -fsyntax-only -I"$work/old" -xc++ - <<<'#include "client/include/idempotency/adapters/drogon.hpp"' &&
     [ "$(grep -c 'error:' "$work/said")" = 1 ]
 }
 test_that "$program: an older Drogon gets one message from the compiler" has_one_error_with_drogon_1_8

@@ -30,7 +30,7 @@ protected:
     Response order(const Request& made) { return order(made, *once); }
 
     static bool calls(const std::string& sql, const std::string& function) {
-        return sql.find("idempotency_" + function + '(') != std::string::npos;
+        return sql.contains("idempotency_" + function + '(');
     }
 
     const std::string key = new_key();

@@ -3,7 +3,7 @@
 
 compile_object() { # SOURCE OBJECT [FLAG...]
   # shellcheck disable=SC2046
-  g++ -std=c++20 -Wall -Wextra -Wshadow -Werror "${@:3}" -Iclient -Iclient/include -Itests/libpqxx \
+  g++ -std=c++23 -Wall -Wextra -Wshadow -Werror "${@:3}" -Iclient -Iclient/include -Itests/libpqxx \
     $(pkg-config --cflags libpqxx libpq cpp-httplib) -c "$1" -o "$2"
 }
 

@@ -72,7 +72,7 @@ class Observed(NamedTuple):
 
 def build_module(folder: str) -> str:
     headers = run(os.environ.get("PG_CONFIG", "pg_config"), "--includedir-server").decode().strip()
-    options = ["-std=c++20", "-shared", "-fPIC", "-isystem", headers]
+    options = ["-std=c++23", "-shared", "-fPIC", "-isystem", headers]
     options += ["-idirafter", "extension/pg/fallback"]
     if sys.platform == "darwin":
         options += ["-undefined", "dynamic_lookup"]

@@ -7,7 +7,7 @@
 
 root=$work/root
 bin=$("$pg_config" --bindir)
-compiler=(aarch64-linux-gnu-g++ -std=c++20 -isystem "$root/usr/include/aarch64-linux-gnu"
+compiler=(aarch64-linux-gnu-g++ -std=c++23 -isystem "$root/usr/include/aarch64-linux-gnu"
   -L"$root/usr/lib/aarch64-linux-gnu")
 emulator=(qemu-aarch64 -L "$root")
 

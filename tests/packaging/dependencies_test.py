@@ -28,7 +28,7 @@ class Machine:
         self.folder = folder
         self.environment = {"PATH": str(folder), "PG_CONFIG": PG_CONFIG}
         for name in f"{BASICS} {BUILD_TOOLS}".split():
-            (folder / name).symlink_to(str(shutil.which(name, path="/usr/bin:/bin")))
+            (folder / name).symlink_to(str(shutil.which(name)))
         self.add("id", "echo 1000")
 
     def add(self, program: str, script: str = "") -> None:
@@ -40,12 +40,21 @@ class Machine:
     def remove(self, program: str) -> None:
         (self.folder / program).unlink(missing_ok=True)
 
-    def add_apt(self, cmake: str = "3.25.1-1", postgresql: int = 15) -> None:
+    def add_apt(
+        self, cmake: str = "4.4.0-1", gcc: str = "4:16.1.0-1", postgresql: int = 15
+    ) -> None:
         """dpkg knows no package, so everything here has come from elsewhere."""
         self.add("apt-get")
         self.add("dpkg", "exit 1")
         self.add("dpkg-query", "exit 1")
-        self.add("apt-cache", f"echo '  Candidate: {cmake}\n  Depends: postgresql-{postgresql}'")
+        self.add(
+            "apt-cache",
+            f"""case $2 in
+              cmake) echo '  Candidate: {cmake}' ;;
+              g++) echo '  Candidate: {gcc}' ;;
+              postgresql) echo '  Depends: postgresql-{postgresql}' ;;
+            esac""",
+        )
 
     def hide_from_pkg_config(self, module: str) -> None:
         self.add("pkg-config", f'[ "$2" != {module} ] && {shutil.which("pkg-config")} "$@"')
@@ -119,7 +128,7 @@ def test_one_message_names_all_that_is_missing(machine: Machine, manager: str, l
     assert result.returncode == 1
     assert lines[:4] == [
         "This machine lacks:",
-        "  CMake 3.25 or later",
+        "  CMake 4.4 or later",
         "  curl",
         "  the program timeout",
     ]
@@ -148,8 +157,8 @@ def test_homebrews_libpq_is_not_taken_for_a_server(machine: Machine) -> None:
 
 def test_boost_may_be_where_only_cmake_looks(machine: Machine) -> None:
     # These options hide this machine's own Boost.
-    machine.add("c++", '/usr/bin/c++ -nostdinc "$@"')
-    machine.add("cmake", '/usr/bin/cmake "$@" -DCMAKE_IGNORE_PATH=/usr/include')
+    machine.add("c++", f'{shutil.which("c++")} -nostdinc "$@"')
+    machine.add("cmake", f'{shutil.which("cmake")} "$@" -DCMAKE_IGNORE_PATH=/usr/include')
     assert "the headers of Boost" in machine.provide("libboost-dev").stderr
 
     prefix = machine.folder / "homebrew"
@@ -184,6 +193,17 @@ def test_nothing_is_installed_if_apt_is_too_old(machine: Machine, installed: boo
     assert result.returncode == 1
     assert "apt-get has only CMake 3.22.1 and PostgreSQL 14" in result.stderr
     assert CONDA_LINE in result.stderr
+    assert machine.calls_of("sudo") == machine.calls_of("apt-get") == []
+
+
+def test_an_old_gcc_is_not_replaced_by_another_old_one(machine: Machine) -> None:
+    machine.add_apt(gcc="4:12.2.0-3")
+    machine.add("sudo")
+    machine.add("c++", f'{shutil.which("c++")} -U__GNUC__ -D__GNUC__=15 "$@"')
+    result = machine.provide()
+    assert result.returncode == 1
+    assert "  GCC 16 or a Clang" in result.stderr
+    assert "apt-get has only GCC 12.2.0," in result.stderr
     assert machine.calls_of("sudo") == machine.calls_of("apt-get") == []
 
 

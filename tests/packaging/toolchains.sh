@@ -19,7 +19,7 @@ with_cmake() { # NAME PROJECT [OPTION...]
 # shellcheck disable=SC2086
 compiles() { # NAME PACKAGE ARGUMENT...: into $work/program
   local flags
-  flags=$(PKG_CONFIG_PATH=$work/$1/lib/pkgconfig pkg-config --cflags --libs "$2") && $CXX -std=c++20 "${@:3}" -o "$work/program" $flags
+  flags=$(PKG_CONFIG_PATH=$work/$1/lib/pkgconfig pkg-config --cflags --libs "$2") && $CXX -std=c++23 "${@:3}" -o "$work/program" $flags
 }
 with_pkg_config() { compiles "$@" && LD_LIBRARY_PATH=$work/$1/lib "$work/program"; } # NAME PACKAGE SOURCE
 protocol_with_pkg_config() {                                                         # NAME: pkg-config knows of nothing but OpenSSL
@@ -28,7 +28,7 @@ protocol_with_pkg_config() {                                                    
 }
 headers_stand_alone() { # NAME
   # shellcheck disable=SC2086
-  $CXX -std=c++20 -x c++-header -fsyntax-only -I"$work/$1/include" "$work/$1"/include/idempotency/{,core/}*.hpp
+  $CXX -std=c++23 -x c++-header -fsyntax-only -I"$work/$1/include" "$work/$1"/include/idempotency/{,core/}*.hpp
 }
 foreign_exports() {
   nm --dynamic --demangle --defined-only --format=just-symbols "$work"/both/lib/libidempotency{,_protocol}.so >"$work/exports" &&
@@ -39,7 +39,7 @@ builds_inside_of_namesakes() {
   for file in $(cd client && ls core/*.hpp) $(cd client/src && find . -name '*.hpp'); do
     install -D <(echo '#error "a header of the application"') "$project/$file"
   done
-  printf '%s\n' 'cmake_minimum_required(VERSION 3.25)' 'project(shop CXX)' 'include_directories(.)' "add_subdirectory($PWD/client ours)" \
+  printf '%s\n' 'cmake_minimum_required(VERSION 4.4)' 'project(shop CXX)' 'include_directories(.)' "add_subdirectory($PWD/client ours)" \
     "add_executable(consumer $PWD/tests/packaging/main.cpp)" 'target_link_libraries(consumer idempotency::idempotency)' >"$project/CMakeLists.txt"
   with_cmake none "$project" -DCMAKE_BUILD_TYPE=None -DCMAKE_UNITY_BUILD=ON
 }
@@ -47,12 +47,12 @@ builds_inside_of_namesakes() {
 same_numbers() {
   compiles clang idempotency tests/packaging/numbers.cpp && localedef -i de_DE -f UTF-8 "$work/de_DE.UTF-8" &&
     LOCPATH=$work LC_ALL=de_DE.UTF-8 "$work/program" >"$work/numbers" && grep -x 'the decimal point is ,' "$work/numbers" &&
-    g++ -std=c++20 -I"$work/clang/include" tests/packaging/numbers.cpp "$build/libidempotency.a" -lpq -lcrypto -o "$work/program" &&
+    g++ -std=c++23 -I"$work/clang/include" tests/packaging/numbers.cpp "$build/libidempotency.a" -lpq -lcrypto -o "$work/program" &&
     LC_ALL=C LD_LIBRARY_PATH=$build "$work/program" | sed '1s/\./,/' | diff - "$work/numbers"
 }
 extension_works() {
   local library=$work/sources/extension/pg_idempotency.so
-  make -s -j "$jobs" -C "$work/sources/extension" PG_CONFIG="$pg_config" CXX="$clang" CXXFLAGS='-std=c++20 -fPIC' CXX_LIBRARY=-lc++ &&
+  make -s -j "$jobs" -C "$work/sources/extension" PG_CONFIG="$pg_config" CXX="$clang" CXXFLAGS='-std=c++23 -fPIC' CXX_LIBRARY=-lc++ &&
     grep libc++ <<<"$(ldd "$library")" && cp "$library" "$cluster/root$("$pg_config" --pkglibdir)" && new_database shop migrations &&
     is t shop "SELECT idempotency_fingerprint('POST', '/', '[0.1000000000000000055]') = idempotency_fingerprint('POST', '/', '[0.1]')" &&
     refuses 'ERROR' shop "SELECT idempotency_configure('key_ttl', 'soon')"

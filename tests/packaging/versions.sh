@@ -55,7 +55,7 @@ print_versions() {
 # The adapters of Stage for cpp-httplib and Boost.Beast.
 # shellcheck disable=SC2046
 test_servers() {
-  local flags=(-std=c++20 -Wall -Wextra -Wshadow -Werror -Wno-subobject-linkage -Iclient -Iclient/include -Itests/support)
+  local flags=(-std=c++23 -Wall -Wextra -Wshadow -Werror -Wno-subobject-linkage -Iclient -Iclient/include -Itests/support)
   printf '#include "tests/%s"\n' support/test_database.cpp integration/{http_servers,httplib_programs}_test.cpp >"$prefix/tests.cpp"
   g++ "${flags[@]}" -shared -fPIC -fvisibility=hidden tests/integration/hidden_library.cpp -o "$prefix/hidden.so" $(pkg-config --cflags cpp-httplib) &&
     g++ "${flags[@]}" -I. -DSOURCE_FOLDER="\"$PWD\"" "$prefix/tests.cpp" -o "$prefix/tests" "$prefix/hidden.so" -L"$build" -Wl,-rpath,"$build" \
@@ -69,7 +69,7 @@ gives_one_message() { # ADAPTER HEADER TEXT PREPROCESSOR-LINE...
   mkdir -p "$(dirname "$prefix/older/$2")"
   printf '%s\n' '#pragma GCC system_header' "#include_next <$2>" "${@:4}" >"$prefix/older/$2"
   echo "#include <idempotency/adapters/$1>" |
-    g++ -std=c++20 -fsyntax-only -I"$prefix/older" -Iclient -Iclient/include $(pkg-config --cflags libpq) -x c++ - 2>&1 |
+    g++ -std=c++23 -fsyntax-only -I"$prefix/older" -Iclient -Iclient/include $(pkg-config --cflags libpq) -x c++ - 2>&1 |
     grep -E '(warning|error):' | tee "$work/messages"
   rm -r "$prefix/older"
   [ "$(wc -l <"$work/messages")" = 1 ] && grep -qF "$3" "$work/messages"

@@ -10,7 +10,7 @@ jobs=${JOBS:-$(nproc)}
 server=$("$pg_config" --includedir-server)
 cmake -S client -B "$build" -DCMAKE_EXPORT_COMPILE_COMMANDS=ON -DIDEMPOTENCY_TESTS=OFF >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
 # As PGXS compiles them; the server's headers count as the system's.
-extension=(-std=c++20 '-DIDEMPOTENCY_VERSION=""' -Iextension -Isql -Iclient -Iclient/include -isystem "$server")
+extension=(-std=c++23 '-DIDEMPOTENCY_VERSION=""' -Iextension -Isql -Iclient -Iclient/include -isystem "$server")
 export build server
 tidy() { # SOURCE
   local log
@@ -32,7 +32,7 @@ printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d 
 # The readers of settings share one type. In three files cppcheck misses the use of a member, such as in a catch clause.
 # The constructor of Service is released with its parameter by value.
 # cppcheck also overlooks what a destructor frees, that a static variable keeps its first value, and what httplib changes.
-findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
+findings=$(cppcheck --quiet --inline-suppr --std=c++23 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
   --suppress=unusedStructMember:{extension/settings.cpp,extension/keys/started_keys.cpp,client/src/libpq/rows.cpp} --suppress=passedByValue:client/src/service.cpp \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \

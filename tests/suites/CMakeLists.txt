@@ -1,6 +1,6 @@
 # The test suites, as tests of CTest. This project compiles nothing, so it can say what a suite needs before that is
 # installed. The Makefile configures it, provides those needs, and calls ctest.
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(suites LANGUAGES NONE)
 enable_testing()
 

@@ -62,7 +62,7 @@ suite(pool_exit.plugin SECONDS 4 BUILDS extension plugin_host INSTALLS @pytest
 # Python and Rails have the SQL-only installation here, to which their READMEs lead.
 suite(stage SECONDS 73 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS tests/conformance/stage/run.sh)
-suite(node.express SECONDS 88 BUILDS extension INSTALLS @protocol @node RUNS env INSTALLATION=portable ${rules} express)
+suite(node.express SECONDS 88 BUILDS extension INSTALLS @protocol RUNS env INSTALLATION=portable ${rules} express)
 suite(python.flask SECONDS 76 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable ${rules} flask)
 suite(rails.sql_only SECONDS 85 BUILDS extension INSTALLS @protocol @rails

@@ -2,15 +2,15 @@
 
 # The Node package passes its tests, keeps the work of random handlers, and keeps the conformance rules with the
 # extension. The frameworks that share their core with Express run only the rules about HTTP and frameworks.
-suite(node.package SECONDS 333 BUILDS extension idempotency-fingerprint INSTALLS @protocol @node
+suite(node.package SECONDS 333 BUILDS extension idempotency-fingerprint INSTALLS @protocol
   RUNS npm test --prefix client/node)
-suite(node.random SECONDS 64 BUILDS extension INSTALLS @protocol @node RUNS client/node/test/random/run.sh)
-suite(node.payments SECONDS 32 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/run.sh payments steps 50)
-suite(node.express_4 SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS ${rules} express_4)
-suite(node.nest SECONDS 39 BUILDS extension INSTALLS @protocol @node RUNS ${rules} nest)
-suite(node.koa SECONDS 43 BUILDS extension INSTALLS @protocol @node RUNS ${rules} koa)
-suite(node.fastify SECONDS 36 BUILDS extension INSTALLS @protocol @node RUNS ${rules} fastify)
-suite(node.hono SECONDS 37 BUILDS extension INSTALLS @protocol @node RUNS ${rules} hono)
+suite(node.random SECONDS 64 BUILDS extension INSTALLS @protocol RUNS client/node/test/random/run.sh)
+suite(node.payments SECONDS 32 BUILDS extension INSTALLS @pytest RUNS tests/conformance/run.sh payments steps 50)
+suite(node.express_4 SECONDS 60 BUILDS extension INSTALLS @protocol RUNS ${rules} express_4)
+suite(node.nest SECONDS 39 BUILDS extension INSTALLS @protocol RUNS ${rules} nest)
+suite(node.koa SECONDS 43 BUILDS extension INSTALLS @protocol RUNS ${rules} koa)
+suite(node.fastify SECONDS 36 BUILDS extension INSTALLS @protocol RUNS ${rules} fastify)
+suite(node.hono SECONDS 37 BUILDS extension INSTALLS @protocol RUNS ${rules} hono)
 
 # So do the packages for Python and Rails.
 suite(python.package SECONDS 316 BUILDS extension idempotency-fingerprint INSTALLS @protocol
@@ -44,7 +44,7 @@ foreach(framework django fastapi flask)
   suite(failover.${framework} SECONDS 66 BUILDS extension INSTALLS @protocol
     RUNS ${rules} --failover ${framework})
 endforeach()
-suite(failover.node SECONDS 70 BUILDS extension INSTALLS @protocol @node RUNS ${rules} --failover express)
+suite(failover.node SECONDS 70 BUILDS extension INSTALLS @protocol RUNS ${rules} --failover express)
 suite(failover.rails SECONDS 75 BUILDS extension INSTALLS @protocol @rails RUNS ${rules} --failover rails)
 suite(slow_server.stage SECONDS 93 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol
   RUNS tests/conformance/stage/run.sh slow stalled_standby_is_waited_for own_stalled_standby_is_waited_for)
@@ -79,7 +79,7 @@ suite(examples.other_pages SECONDS 148 ${needs} RUNS tests/docs/examples.sh --ex
 suite(examples.packages SECONDS 120 BUILDS extension INSTALLS @services RUNS tests/docs/packages.sh)
 suite(examples.reader SECONDS 14 BUILDS extension INSTALLS @pytest RUNS tests/docs/reader_test.sh)
 suite(examples.stored SECONDS 15 BUILDS extension INSTALLS @pytest RUNS tests/docs/stored_responses.sh)
-suite(client SECONDS 31 BUILDS extension INSTALLS @protocol @node RUNS tests/docs/client.mjs)
+suite(client SECONDS 31 BUILDS extension INSTALLS @protocol RUNS tests/docs/client.mjs)
 
 # Programs build on an installed library, with CMake and pkg-config, and make uninstall removes only what make install
 # added.
@@ -93,6 +93,6 @@ suite(environment SECONDS 17 BUILDS extension orders_server INSTALLS @pytest @or
 
 # The linters and type checkers find nothing, and the formatters would change nothing.
 suite(lint.python SECONDS 63 INSTALLS @pytest @linters RUNS tests/static/python.sh)
-suite(lint.javascript SECONDS 48 INSTALLS @pytest @node RUNS tests/static/javascript.sh)
+suite(lint.javascript SECONDS 48 INSTALLS @pytest RUNS tests/static/javascript.sh)
 suite(lint.ruby SECONDS 41 INSTALLS @pytest @linters @rails RUNS tests/static/ruby.sh)
 suite(lint.format SECONDS 41 INSTALLS @pytest @linters RUNS tests/static/formatted.sh)

@@ -58,11 +58,11 @@ suite(last_release.middleware SECONDS 150 BUILDS extension INSTALLS @protocol
   RUNS tests/docs/last_release.sh middleware)
 
 # A version can be begun, frozen and recorded.
-suite(versioning SECONDS 26 INSTALLS @pytest @node @headers RUNS ${pytest} tests/operations/release_test.py)
+suite(versioning SECONDS 26 INSTALLS @pytest @headers RUNS ${pytest} tests/operations/release_test.py)
 
 # The recipes and the functions for other languages work, and so does the demo in a browser.
-suite(recipes SECONDS 47 BUILDS extension INSTALLS @pytest @node @redis RUNS tests/docs/recipes.py)
-suite(recipes.messages SECONDS 37 BUILDS extension INSTALLS @pytest @node @redis
+suite(recipes SECONDS 47 BUILDS extension INSTALLS @pytest @redis RUNS tests/docs/recipes.py)
+suite(recipes.messages SECONDS 37 BUILDS extension INSTALLS @pytest @redis
   RUNS ${pytest} tests/docs/messages)
 suite(recipes.postgrest SECONDS 46 BUILDS extension INSTALLS @pytest RUNS tests/docs/postgrest.py)
 suite(middleware.messages SECONDS 57 BUILDS extension INSTALLS @protocol @redis
@@ -105,12 +105,12 @@ suite(versions.rails SECONDS 600 BUILDS extension idempotency-fingerprint INSTAL
 
 # Each framework also conforms with the other installation, and so do further frameworks and drivers.
 # drogon.oldest runs on Debian 13.
-suite(more_node.protocol SECONDS 90 BUILDS extension INSTALLS @protocol @node
+suite(more_node.protocol SECONDS 90 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable ${rules} express_4,fastify,hono,hono_middleware,koa,nest)
-suite(more_node.express SECONDS 77 BUILDS extension INSTALLS @protocol @node RUNS ${rules} express)
-suite(more_node.apps SECONDS 90 BUILDS extension INSTALLS @protocol @node RUNS client/node/test/apps/run.sh)
-suite(next SECONDS 60 BUILDS extension INSTALLS @protocol @node RUNS ${rules} next)
-suite(prisma SECONDS 60 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/prisma.sh)
+suite(more_node.express SECONDS 77 BUILDS extension INSTALLS @protocol RUNS ${rules} express)
+suite(more_node.apps SECONDS 90 BUILDS extension INSTALLS @protocol RUNS client/node/test/apps/run.sh)
+suite(next SECONDS 60 BUILDS extension INSTALLS @protocol RUNS ${rules} next)
+suite(prisma SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/conformance/prisma.sh)
 suite(more_python SECONDS 90 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable ${rules} django,django_atomic,fastapi)
 suite(more_python.flask SECONDS 62 BUILDS extension INSTALLS @protocol RUNS ${rules} flask)

@@ -5,7 +5,7 @@ suite(matrix.17 SECONDS 3600 INSTALLS @pytest RUNS tests/packaging/matrix.sh tri
 suite(matrix.18 SECONDS 3600 INSTALLS @pytest RUNS tests/packaging/matrix.sh forky)
 
 # The packages and the C++ adapters work with the oldest and the newest versions that they declare.
-suite(versions.node SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol @node
+suite(versions.node SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol
   RUNS client/node/test/versions.sh)
 suite(versions.python SECONDS 600 BUILDS extension idempotency-fingerprint INSTALLS @protocol
   RUNS client/python/tests/versions.sh)
@@ -29,7 +29,7 @@ suite(more_libpqxx.thread SECONDS 160 BUILDS extension INSTALLS @protocol @adapt
 suite(memory SECONDS 60 BUILDS extension orders_server INSTALLS @pytest RUNS tests/faults/memory.sh)
 
 # The tests reach nine tenths of each package.
-suite(coverage.node SECONDS 1080 BUILDS extension idempotency-fingerprint INSTALLS @protocol @node
+suite(coverage.node SECONDS 1080 BUILDS extension idempotency-fingerprint INSTALLS @protocol
   RUNS tests/coverage/node.sh)
 suite(coverage.python SECONDS 1080 BUILDS extension idempotency-fingerprint INSTALLS @protocol
   RUNS tests/coverage/python.sh)
@@ -45,7 +45,7 @@ suite(more_stage.portable SECONDS 270 BUILDS extension stage_service idempotency
   RUNS env INSTALLATION=portable tests/conformance/stage/run.sh)
 suite(more_libpqxx.portable SECONDS 160 BUILDS extension idempotency_protocol INSTALLS @protocol @adapters
   RUNS tests/libpqxx/run.sh portable)
-suite(more_node.orms SECONDS 90 BUILDS extension INSTALLS @protocol @node
+suite(more_node.orms SECONDS 90 BUILDS extension INSTALLS @protocol
   RUNS env RANDOM_HANDLERS=3000 client/node/test/random/run.sh all)
 suite(more_python.payments SECONDS 90 BUILDS extension INSTALLS @protocol
   RUNS env INSTALLATION=portable ${pytest} client/python/tests/test_payments.py)
@@ -65,11 +65,11 @@ suite(more_failover.libpqxx SECONDS 60 BUILDS extension idempotency_protocol INS
   RUNS tests/libpqxx/run.sh failover)
 
 # The libraries conform beside Sentry and OpenTelemetry, and behind PgBouncer.
-suite(monitoring.node_sentry SECONDS 100 BUILDS extension INSTALLS @protocol @node
+suite(monitoring.node_sentry SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env MONITORING=sentry ${rules} express)
-suite(monitoring.node_opentelemetry SECONDS 100 BUILDS extension INSTALLS @protocol @node
+suite(monitoring.node_opentelemetry SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env MONITORING=opentelemetry ${rules} express)
-suite(monitoring.node_comments SECONDS 100 BUILDS extension INSTALLS @protocol @node
+suite(monitoring.node_comments SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env MONITORING=sqlcommenter ${rules} express)
 suite(monitoring.python_sentry SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env MONITORING=sentry ${rules} django,flask,fastapi)
@@ -77,7 +77,7 @@ suite(monitoring.python_opentelemetry SECONDS 100 BUILDS extension INSTALLS @pro
   RUNS env MONITORING=opentelemetry ${rules} django,flask,fastapi)
 suite(monitoring.python_comments SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env MONITORING=opentelemetry SQL_COMMENTS=1 ${rules} django,flask,fastapi)
-suite(pooler.node SECONDS 100 BUILDS extension INSTALLS @protocol @node
+suite(pooler.node SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env POOLER=pgbouncer ${rules} express,express_4)
 suite(pooler.python SECONDS 100 BUILDS extension INSTALLS @protocol
   RUNS env POOLER=pgbouncer ${rules} django,flask,fastapi)
@@ -92,14 +92,14 @@ suite(pooler.middleware SECONDS 100 BUILDS extension INSTALLS @protocol
 # 5,000 unknown outcomes are settled by the guide. A thousand payments charge each card once, and hold no connection.
 suite(incident SECONDS 360 BUILDS extension INSTALLS @pytest
   RUNS env CASES=5000 ${pytest} tests/docs/incident_test.py)
-suite(payments SECONDS 60 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/run.sh payments)
+suite(payments SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/conformance/run.sh payments)
 
 # A double click, a lost response and a reload in a real browser have one effect.
 suite(browser SECONDS 60 BUILDS extension INSTALLS @pytest @browser RUNS tests/docs/client_browser.sh)
 suite(forms SECONDS 60 BUILDS extension INSTALLS @services @browser RUNS tests/conformance/forms.sh)
 
 # The schema tools of Prisma and Drizzle leave our tables alone, and goose installs them.
-suite(schema_tools SECONDS 60 BUILDS extension INSTALLS @pytest @node RUNS tests/conformance/schema_tools.sh)
+suite(schema_tools SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/conformance/schema_tools.sh)
 suite(schema_tools.goose SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/operations/goose.sh)
 
 # The GitHub workflows pass actionlint.

@@ -19,7 +19,7 @@ public:
     void commit() override { calls.emplace_back("commit"); }
 
     Values query(Query query) override {
-        const auto has = [&](const char* part) { return query.sql.find(part) != std::string::npos; };
+        const auto has = [&](const char* part) { return query.sql.contains(part); };
         if (has("pg_proc")) {
             return schema_row;
         }

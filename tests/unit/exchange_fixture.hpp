@@ -119,7 +119,7 @@ private:
                                          {"idempotency_close", "close"},
                                          {"ROLLBACK TO", "undo"},
                                          {"SAVEPOINT", "savepoint"}}) {
-            if (sql.find(part) != std::string::npos) {
+            if (sql.contains(part)) {
                 return name;
             }
         }

@@ -6,7 +6,7 @@ has_one_error() { # TEXT EXPRESSION
   printf '%s\n' '#include <idempotency/transaction.hpp>' 'using namespace idempotency;' \
     'enum class Color { red }; enum Visibility { hidden, shown };' \
     "void use(const Value& value, Transaction& transaction) { (void)$2; }" >"$work/wrong.cpp"
-  ends_with 1 "$1" env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
+  ends_with 1 "$1" env LC_ALL=C "${CXX:-c++}" -std=c++23 -fsyntax-only \
     -isystem client/include "$work/wrong.cpp" &&
     [ "$(grep -c 'error: ' "$work/said")" = 1 ]
 }
@@ -37,7 +37,7 @@ void use(Transaction& tx, const Operation& operation, Actor& actor, std::string 
 }
 CPP
 fails_where_a_context_dangles() {
-  ends_with 1 'no matching' env LC_ALL=C "${CXX:-c++}" -std=c++20 -fsyntax-only \
+  ends_with 1 'no matching' env LC_ALL=C "${CXX:-c++}" -std=c++23 -fsyntax-only \
     -isystem client/include "$work/contexts.cpp" &&
     diff <(grep -n dangles "$work/contexts.cpp" | cut -d : -f1) <(grep 'contexts.cpp:.*error: ' "$work/said" | cut -d : -f2)
 }

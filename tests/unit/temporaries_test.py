@@ -43,7 +43,7 @@ def errors() -> dict[str, str]:
     packages = ["pkg-config", "--cflags", "libpqxx", "libpq", "cpp-httplib"]
     flags = subprocess.check_output(packages, text=True).split()
     flags += ["-isystem", "client/include"]
-    command = [os.getenv("CXX", "c++"), "-std=c++20", "-fsyntax-only", *flags, "-xc++", "-"]
+    command = [os.getenv("CXX", "c++"), "-std=c++23", "-fsyntax-only", *flags, "-xc++", "-"]
     english = os.environ | {"LC_ALL": "C"}
     compiler = subprocess.run(
         command, input=source, capture_output=True, text=True, cwd=ROOT, env=english

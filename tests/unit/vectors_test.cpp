@@ -131,7 +131,7 @@ TEST_F(Vectors, TextOfAClientStaysOnOneLineOfTheLog) {
         const std::string line = log_text(std::runtime_error(text), /*with_message=*/true);
         const std::string readable = text.c_str();  // what() ends at a NUL
         for (const std::string kept : vector["kept"]) {
-            EXPECT_EQ(line.find(kept) != std::string::npos, readable.find(kept) != std::string::npos) << vector["name"];
+            EXPECT_EQ(line.contains(kept), readable.contains(kept)) << vector["name"];
         }
         for (const std::string escaped : vector["escaped"]) {
             EXPECT_THAT(line, ::testing::Not(HasSubstr(escaped))) << vector["name"];

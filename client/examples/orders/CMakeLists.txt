@@ -1,8 +1,8 @@
 # The orders server. Builds by itself against an installed libidempotency, and as a part of the library's own build.
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(orders_server CXX)
 
-set(CMAKE_CXX_STANDARD 20)
+set(CMAKE_CXX_STANDARD 23)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 if(NOT TARGET idempotency::idempotency)
   find_package(idempotency REQUIRED)

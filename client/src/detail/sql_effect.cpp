@@ -31,7 +31,7 @@ std::string lower_case_of(std::string text) {
 bool calls(std::string_view sql, std::string_view function) {
     constexpr std::string_view in_a_name = "abcdefghijklmnopqrstuvwxyz0123456789_";
     for (std::size_t at = sql.find(function); at != std::string_view::npos; at = sql.find(function, at + 1)) {
-        const bool begins_here = at == 0 || in_a_name.find(sql[at - 1]) == std::string_view::npos;
+        const bool begins_here = at == 0 || !in_a_name.contains(sql[at - 1]);
         const std::size_t end = sql.find_first_not_of("\" \t\n\v\f\r", at + function.size());
         const std::string_view rest = sql.substr(std::min(end, sql.size()));
         if (begins_here && (rest.starts_with('(') || rest.starts_with("/*") || rest.starts_with("--"))) {

@@ -29,7 +29,7 @@ bool looks_misread(std::string_view keyword, std::string_view value, bool is_uri
         return value.find_first_not_of("0123456789, ") != std::string_view::npos;
     }
     const bool has_stray_at = is_uri && (keyword == "host" || keyword == "dbname") && has_any_of(value, "@");
-    return has_stray_at || has_any_of(value, "=") || value.find("://") != std::string_view::npos;
+    return has_stray_at || has_any_of(value, "=") || value.contains("://");
 }
 
 enum class Syntax { plausible, suspicious, malformed };

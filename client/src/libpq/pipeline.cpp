@@ -258,7 +258,7 @@ void end_copy(PGconn* connection, ExecStatusType status, Limited& limited) {
 /// statement can be outdated or dropped, and a pooler can give us a session that lacks it or already has its name.
 bool is_about_preparation(PGconn* connection, const PGresult* result, const Sent& failed) {
     const std::string sqlstate = field(result, PG_DIAG_SQLSTATE);
-    const bool names_ours = field(result, PG_DIAG_MESSAGE_PRIMARY).find(name_prefix) != std::string::npos;
+    const bool names_ours = field(result, PG_DIAG_MESSAGE_PRIMARY).contains(name_prefix);
     if (sqlstate == "42P05" && names_ours) {
         // Somebody else has prepared our statement in this session, so a pooler is sharing the session.
         state_of(connection).prepares = false;
@@ -363,7 +363,7 @@ void check_statement(const Statement& statement) {
                     "It has " + std::to_string(size) + " bytes with its parameters, and PostgreSQL takes 1 GB.",
                     "Send it in parts.");
     }
-    if (statement.sql.find('\0') != std::string::npos) {
+    if (statement.sql.contains('\0')) {
         throw Error("22021", "the statement contains a NUL byte", "PostgreSQL would run only the text before it.",
                     "Send the value as a parameter.");
     }

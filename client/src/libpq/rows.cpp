@@ -123,7 +123,7 @@ Parameter Parameter::binary(std::string_view bytes) {
 }
 
 Parameter::Parameter(std::string text) : value_(std::move(text)) {
-    if (value_->find('\0') != std::string::npos) {
+    if (value_->contains('\0')) {
         throw Error("22021", "a text parameter contains a NUL byte", "PostgreSQL cannot store it in a text.");
     }
 }

@@ -28,7 +28,7 @@ std::optional<Parts> form_of(const Request& request) {
 
 /// Tests often stand in for a browser without its headers, so the response counts too.
 bool is_for_browser(const Request& request, const Response& response) {
-    const bool wants_page = text_of(request[http::field::accept]).find("text/html") != std::string::npos;
+    const bool wants_page = text_of(request[http::field::accept]).contains("text/html");
     const bool is_page = idempotency::media_type_of(text_of(response[http::field::content_type])) == "text/html";
     const bool is_redirect = response.result_int() / 100 == 3;
     return wants_page || is_page || is_redirect;

@@ -48,7 +48,7 @@ bool is_successful_run(const Response& response) { return is_run(response) && re
 bool is_refusal(const Response& response) {
     const std::string code = problem_member(response, "code");
     const bool is_about_key =
-        code == "validation_failed" && problem_member(response, "detail").find("Idempotency-Key") != std::string::npos;
+        code == "validation_failed" && problem_member(response, "detail").contains("Idempotency-Key");
     return response.result_int() >= 500 || is_about_key || code == "unknown_principal" ||
            code.starts_with("idempotency_key_");
 }

@@ -12,7 +12,7 @@ case $1 in
     printf '#include "%s"\n' client/core/{hex,key,key_parameters,uuid}.cpp \
       client/src/{installation,libpq/message}.cpp tests/docs/messages/consumer.cpp >"$folder/all.cpp"
     # shellcheck disable=SC2046
-    g++ -std=c++20 -O0 -Wall -Wextra -fsanitize=address,undefined -fno-sanitize-recover=all \
+    g++ -std=c++23 -O0 -Wall -Wextra -fsanitize=address,undefined -fno-sanitize-recover=all \
       -I. -Iclient -Iclient/include -Iclient/src "$folder/all.cpp" -o "$folder/$1" \
       -ffunction-sections -Wl,--gc-sections \
       $(pkg-config --cflags --libs libpq libcrypto)

@@ -4,7 +4,7 @@
 . "$(dirname "$0")/../../support/lib.sh"
 
 cmake --build "$build" --target extension_anomalies --parallel "$(nproc)" >"$work/log" || { cat "$work/log" && exit 1; }
-g++ -std=c++20 -O1 -shared -fPIC -Wall -Wextra -Iextension -isystem "$("$pg_config" --includedir-server)" \
+g++ -std=c++23 -O1 -shared -fPIC -Wall -Wextra -Iextension -isystem "$("$pg_config" --includedir-server)" \
   tests/faults/anomalies/server_faults.cpp -o "$work/faults.so"
 # The extension in a copy of the sources: each function that may fail is called through its wrapper.
 wrapped=$(nm --dynamic --defined-only "$work/faults.so" | sed -n 's/.* __wrap_/-Wl,--wrap=/p' | tr '\n' ' ')

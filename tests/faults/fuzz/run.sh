@@ -8,7 +8,7 @@ seconds=${1:-60}
 folder=$build/fuzz
 mkdir -p "$folder"
 for target in canonical_json http_fingerprint key; do
-  "${CLANGXX:-clang++}" -std=c++20 -O1 -g -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -Iclient -Iclient/include \
+  "${CLANGXX:-clang++}" -std=c++23 -O1 -g -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -Iclient -Iclient/include \
     "tests/faults/fuzz/${target}_fuzzer.cpp" client/core/*.cpp -lcrypto -o "$folder/${target}_fuzzer"
   mkdir -p "$folder/$target"
   # New inputs go to the first folder; the committed corpus is only read.

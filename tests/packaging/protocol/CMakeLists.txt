@@ -1,4 +1,4 @@
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(consumer CXX)
 find_package(idempotency 1 REQUIRED COMPONENTS protocol)
 add_executable(consumer main.cpp)

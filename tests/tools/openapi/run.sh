@@ -127,4 +127,4 @@ printf '%s\n' 'openapi: 3.1.0' 'paths:' '  /a: {get: {operationId: register}, pu
 run operations --cpp --namespace queries --rule keyed-no-query=off queries.yaml >"$work/queries.hpp"
 printf '%s\n' '#include "operations.hpp"' '#include "keywords.hpp"' '#include "queries.hpp"' \
   'using keywords::register_, keywords::delete_, keywords::import;' >"$work/operations.cpp"
-test_that the_headers_compile_even_with_keywords "${CXX:-c++}" -std=c++20 -fsyntax-only -Wall -Wextra -Werror -I"$root/client/include" -I"$work" "$work/operations.cpp"
+test_that the_headers_compile_even_with_keywords "${CXX:-c++}" -std=c++23 -fsyntax-only -Wall -Wextra -Werror -I"$root/client/include" -I"$work" "$work/operations.cpp"
