@@ -5,9 +5,11 @@ ARG PG_MAJOR=17
 FROM postgres:$PG_MAJOR-trixie AS production
 ARG PG_MAJOR
 COPY . /tmp/source
-RUN tools="cmake g++ libcli11-dev libpq-dev libssl-dev libyaml-cpp-dev make nlohmann-json3-dev pkg-config postgresql-server-dev-$PG_MAJOR" && \
+# The extension has to run with this image's libstdc++, so Debian's compiler builds it. Debian's CMake is too old.
+RUN tools="g++ libcli11-dev libpq-dev libssl-dev libyaml-cpp-dev make nlohmann-json3-dev pkg-config postgresql-server-dev-$PG_MAJOR python3-venv" && \
     apt-get update && \
     apt-get install -y --no-install-recommends postgresql-$PG_MAJOR-cron $tools && \
+    python3 -m venv /tmp/source/venv && . /tmp/source/venv/bin/activate && pip install --no-cache-dir 'cmake>=4.4' && \
     make -C /tmp/source/extension clean install && \
     cmake -S /tmp/source/client -B /tmp/source/build -DCMAKE_INSTALL_PREFIX=/usr -DCMAKE_BUILD_TYPE=None -DCMAKE_UNITY_BUILD=ON && \
     cmake --build /tmp/source/build --target idempotency-doctor --parallel "$(nproc)" && \

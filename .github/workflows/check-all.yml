@@ -38,4 +38,5 @@ jobs:
           persist-credentials: false
           # The tests of updates take the earlier releases from their commits.
           fetch-depth: 0
+      - run: tests/support/toolchains.sh cmake gcc go java node python
       - run: make ${{ matrix.goal }} COMBINATIONS=all

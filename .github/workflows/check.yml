@@ -34,11 +34,15 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends ca-certificates git make procps
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
           # The tests of updates take the earlier releases from their commits.
           fetch-depth: 0
+      - run: tests/support/toolchains.sh cmake gcc go java node python
       - run: make ${{ matrix.goal }} WERROR=1
 
   # The README's two commands on other machines. Neither of these jobs has run yet.
@@ -71,8 +75,12 @@ jobs:
         run: |
           apt-get update
           apt-get install --yes --no-install-recommends ca-certificates make
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - run: tests/support/toolchains.sh cmake gcc
       - run: make demo
       - run: make test

@@ -14,14 +14,16 @@ esac
   echo 'this suite makes a chroot, which takes root; run: sudo make check-drogon' >&2
   exit 2
 }
-packages=cmake,g++,make,patch,pkg-config,libdrogon-dev,libjsoncpp-dev,libpq-dev,libssl-dev,nlohmann-json3-dev
-packages+=,locales,postgresql-$postgresql,postgresql-server-dev-$postgresql,python3-psycopg
+packages=g++,make,patch,pkg-config,libdrogon-dev,libjsoncpp-dev,libpq-dev,libssl-dev,nlohmann-json3-dev
+packages+=,locales,postgresql-$postgresql,postgresql-server-dev-$postgresql
 folder=$work/$1
 tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 || { cat "$work/made" && exit 1; }
+tests/support/chroot.sh add "$folder" cmake gcc python
 mkdir "$folder/src"
 git archive HEAD | tar --extract --directory "$folder/src"
 
-inside() { tests/support/chroot.sh run "$folder" "cd /src && export VENV=/usr && $*" || failed=1; }
+inside() { tests/support/chroot.sh run "$folder" "cd /src && $*" || failed=1; }
+inside PIP_CERT=/etc/ssl/certs/ca-certificates.crt tests/support/venv.sh build
 inside localedef --inputfile de_DE --charmap UTF-8 de_DE.UTF-8
 inside tests/drogon/inside.sh service page "${groups[@]}" messages
 inside tests/drogon/inside.sh service slow

@@ -19,11 +19,6 @@ chroot "$machine" useradd --create-home --shell /bin/bash dev
 echo 'dev ALL=(ALL) NOPASSWD: ALL' >"$machine/etc/sudoers.d/dev"
 git clone --quiet . "$home/pg_idempotency"
 [ ! -e /root/.npmrc ] || cp /root/.npmrc "$home/.npmrc"
-# Debian's Node and Python are too old for the packages.
-test_that 'the newcomer has Node' micromamba create --yes --quiet --always-copy --prefix "$home/node" \
-  --override-channels --channel conda-forge nodejs=26
-test_that 'the newcomer has Python' micromamba create --yes --quiet --always-copy --prefix "$home/python" \
-  --override-channels --channel conda-forge "python=$(cat .python-version)"
 
 # The commands of these examples, except for make test, which tests this project. An indented line continues a command.
 # In an example that begins with a prompt, the other lines are output.
@@ -79,12 +74,12 @@ save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$
 
   commands_of install-from-source
 
-  typed 'dropdb --force shop' 'export PATH=~/node/bin:$PATH NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt' \
+  typed 'dropdb --force shop' 'export NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt' \
     'mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .'
   commands_of node-install node-requests
   typed replays 'kill $!; wait'
 
-  typed 'dropdb --force shop' 'export PATH=~/python/bin:$PATH PIP_CERT=/etc/ssl/certs/ca-certificates.crt' \
+  typed 'dropdb --force shop' 'export PIP_CERT=/etc/ssl/certs/ca-certificates.crt' \
     'mkdir ~/flask && cd ~/flask && cp ~/pg_idempotency/client/examples/hello.py .'
   commands_of python-install python-requests
   typed replays 'kill $!; wait'
@@ -134,8 +129,10 @@ chroot "$machine" chown -R dev /home/dev
 cp -a "$machine" "$work/image"
 for label in container container-init; do tests/support/manual.py example "$label" >"$work/image/root/$label"; done
 test_that 'the image installs nothing, and can be set up' tests/support/chroot.sh run "$work/image" \
-  "PGPORT=$(free_port) /home/dev/pg_idempotency/tests/packaging/image.sh /root/container /root/container-init"
+  "PIP_CERT=/etc/ssl/certs/ca-certificates.crt PGPORT=$(free_port) /home/dev/pg_idempotency/tests/packaging/image.sh /root/container /root/container-init"
 rm -rf --one-file-system "$work/image"
+
+test_that 'the newcomers have the toolchains' tests/support/chroot.sh add "$machine" cmake gcc node python
 
 cp -a "$machine" "$work/tutorial"
 tests/support/chroot.sh run "$work/tutorial" 'su dev --login --command "bash ~/type ~/tutorial"' || failed=1

@@ -11,6 +11,7 @@ for release in "$@"; do
   folder=$work/$release
   checked() {
     tests/support/chroot.sh make "$folder" "$release" git,make,sudo && git clone --quiet . "$folder/src" &&
+      tests/support/chroot.sh add "$folder" cmake gcc go java node python &&
       tests/support/chroot.sh run "$folder" "cd /src && make check CTEST_PARALLEL_LEVEL=$jobs SUITES=anomalies"
   }
   if checked; then ok "$release"; else not_ok "$release"; fi

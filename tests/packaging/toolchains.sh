@@ -2,8 +2,8 @@
 # Builds the library in other ways than make does, moves each installation, and builds programs on it. Prints a line per test.
 . "$(dirname "$0")/../support/lib.sh"
 
-tests/support/packages.sh clang-19 libc++-19-dev libc++abi-19-dev locales
-clang='clang++-19 -stdlib=libc++'
+tests/support/packages.sh clang-22 libc++-22-dev libc++abi-22-dev locales
+clang='clang++-22 -stdlib=libc++'
 jobs=${JOBS:-$(nproc)}
 hide=-DCMAKE_DISABLE_FIND_PACKAGE_
 

@@ -98,7 +98,7 @@ for row in "$@"; do
     servers_newest) passes test_servers from_conda_forge --no-deps cpp-httplib libboost-headers ;;
     libpqxx_6) passes tests/libpqxx/run.sh from_debian_12 "${debian_httplib[@]}" libpqxx-dev libpqxx-6.4 ;;
     libpqxx_7) passes tests/libpqxx/run.sh from_conda_forge libpqxx=7 cpp-httplib=0.18 ;;
-    libpqxx_8) passes tests/libpqxx/run.sh from_conda_forge libpqxx=8 cpp-httplib gxx ;; # it needs <format>, which GCC 12 lacks
+    libpqxx_8) passes tests/libpqxx/run.sh from_conda_forge libpqxx=8 cpp-httplib gxx ;;
   esac
   rm -rf "$prefix"
 done

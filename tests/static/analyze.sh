@@ -3,7 +3,7 @@
 # Called by make check-analyze; with names of sources, clang-tidy looks at these alone.
 . "$(dirname "$0")/../support/lib.sh"
 
-tests/support/packages.sh clang-tidy cppcheck
+tests/support/packages.sh clang-tidy-22 cppcheck
 build=$build/analyze
 jobs=${JOBS:-$(nproc)}
 
@@ -18,7 +18,7 @@ tidy() { # SOURCE
     extension/*) set -- "$1" -- "${@:2}" ;;
     *) set -- "$1" -p "$build" ;;
   esac
-  if log=$(clang-tidy --quiet "$@" 2>/dev/null); then ok "clang_tidy $1"; else not_ok "clang_tidy $1" && echo "$log" && return 1; fi
+  if log=$(clang-tidy-22 --quiet "$@" 2>/dev/null); then ok "clang_tidy $1"; else not_ok "clang_tidy $1" && echo "$log" && return 1; fi
 }
 export -f tidy ok not_ok
 mapfile -t sources < <(if [ $# -gt 0 ]; then printf '%s\n' "$@"; else tests/support/files.sh | grep -E '^(client|extension)/.*\.cpp$' | grep -v '^client/examples/'; fi)
@@ -32,7 +32,7 @@ printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d 
 # The readers of settings share one type. In three files cppcheck misses the use of a member, such as in a catch clause.
 # The constructor of Service is released with its parameter by value.
 # cppcheck also overlooks what a destructor frees, that a static variable keeps its first value, and what httplib changes.
-findings=$(cppcheck --quiet --inline-suppr --std=c++23 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
+findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
   --suppress=unusedStructMember:{extension/settings.cpp,extension/keys/started_keys.cpp,client/src/libpq/rows.cpp} --suppress=passedByValue:client/src/service.cpp \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \

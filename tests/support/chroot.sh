@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # A fresh Debian chroot to test in. Takes root; the mirror is mmdebstrap's own choice, npm's registry and the certificates are those of this machine.
-# Called by tests/packaging/matrix.sh and tests/packaging/packages.sh.
 #
 #   chroot.sh make FOLDER RELEASE PACKAGE,... [OPTION ...]   makes one in FOLDER with these packages; the options are mmdebstrap's
+#   chroot.sh add FOLDER TOOLCHAIN...                        installs toolchains in it, by toolchains.sh
 #   chroot.sh run FOLDER COMMAND                             runs a line of bash in it as root; what it starts ends with it
 set -euo pipefail
 
-usage() { sed -n '5,6s/^#   /usage: /p' "$0" >&2; exit 2; }
+usage() { sed -n '4,6s/^#   /usage: /p' "$0" >&2; exit 2; }
 [ $# -ge 3 ] || usage
 verb=$1 folder=$2
 shift 2
@@ -25,6 +25,13 @@ make_chroot() { # RELEASE PACKAGES OPTION...
   done
 }
 
+add_toolchains() { # TOOLCHAIN...
+  local micromamba
+  micromamba=$(command -v micromamba) || { echo 'the toolchains come from conda-forge; install micromamba' >&2 && exit 1; }
+  install "$micromamba" "$(dirname "$0")/toolchains.sh" "$folder/usr/local/sbin"
+  run "SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt toolchains.sh $*"
+}
+
 # In namespaces of its own, so that the outside sees no mount.
 run() { # COMMAND
   # shellcheck disable=SC2016
@@ -37,6 +44,7 @@ run() { # COMMAND
 
 case $verb in
   make) [ $# -ge 2 ] || usage; make_chroot "$@" ;;
+  add) add_toolchains "$@" ;;
   run) [ $# = 1 ] || usage; run "$1" ;;
   *) usage ;;
 esac

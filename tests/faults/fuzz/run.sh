@@ -3,12 +3,12 @@
 # Usage: tests/faults/fuzz/run.sh [SECONDS_EACH, default 60].
 . "$(dirname "$0")/../../support/lib.sh"
 
-tests/support/packages.sh clang libclang-rt-dev
+tests/support/packages.sh clang-22 libclang-rt-22-dev
 seconds=${1:-60}
 folder=$build/fuzz
 mkdir -p "$folder"
 for target in canonical_json http_fingerprint key; do
-  "${CLANGXX:-clang++}" -std=c++23 -O1 -g -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -Iclient -Iclient/include \
+  "${CLANGXX:-clang++-22}" -std=c++23 -O1 -g -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -Iclient -Iclient/include \
     "tests/faults/fuzz/${target}_fuzzer.cpp" client/core/*.cpp -lcrypto -o "$folder/${target}_fuzzer"
   mkdir -p "$folder/$target"
   # New inputs go to the first folder; the committed corpus is only read.
