@@ -61,6 +61,7 @@ EXTENSION_ONLY = {
     "idempotency_add_message_principal: idempotency_find_request($1, $2",
     "idempotency_install_access: idempotency_install_partition_access($1",
     "idempotency_install_cases: idempotency_run_as_owner($1, $2",
+    "idempotency_install_settings: idempotency_install_is_valid(name, value",
     "idempotency_install_settings: idempotency_run_as_owner($1, $2",
 }
 

@@ -226,6 +226,28 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_install_database_settings() IS
 'Internal: the settings that ALTER DATABASE has stored, without their prefix.';
 
+-- A mistyped value must not replace a good one in the table, where ALTER DATABASE ... RESET would
+-- not reach it.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_is_valid(name text, value text)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  earlier text := current_setting('idempotency.' || name, true);
+BEGIN
+  PERFORM set_config('idempotency.' || name, value, true);
+  PERFORM @extschema@.idempotency_setting(name);
+  PERFORM set_config('idempotency.' || name, earlier, true);
+  RETURN true;
+EXCEPTION WHEN invalid_parameter_value OR undefined_object OR invalid_name THEN
+  RETURN false;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_install_is_valid(text, text) IS
+'Internal: whether a setting exists, and accepts this value.';
+
 -- The SQL-only installation of version 1 made its table without the constraint, and left it behind
 -- when the extension took over. We read the rows only once the catalogs show that the table has
 -- nothing that could run code of its owner.
@@ -310,7 +332,8 @@ BEGIN
     IF has_extension AND pg_has_role(owner, 'USAGE') AND has_schema_privilege(owner, home, 'USAGE')
     THEN
       FOR setting IN
-        EXECUTE format('SELECT * FROM %s.idempotency_install_database_settings()', home)
+        EXECUTE format('SELECT * FROM %1$s.idempotency_install_database_settings() '
+          'WHERE %1$s.idempotency_install_is_valid(name, value)', home)
       LOOP
         EXECUTE format('SELECT %s.idempotency_run_as_owner($1, $2)', home)
         USING settings, format(
