@@ -91,6 +91,7 @@ endif()
 if(PQXX_FOUND)
   add_executable(bench_service bench/apps/service.cpp)
   target_compile_options(bench_service PRIVATE $<$<NOT:$<CONFIG:None>>:-O2>)
+  target_compile_options(bench_service PRIVATE -Wno-cpp) # libpqxx 6 includes <ciso646>, which warns of itself
   target_link_libraries(bench_service PRIVATE idempotency httplib::httplib PkgConfig::PQXX nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL OpenSSL::Crypto)
 endif()
 

@@ -163,7 +163,8 @@ def flags_of_server(example: str) -> list[str]:
         return flags_of("libpistache")
     if example == "other_server.cpp":
         run("tests/support/packages.sh", "libpoco-dev", "libpqxx-dev")
-        return [*flags_of("libpqxx"), "-lPocoNet", "-lPocoFoundation"]
+        # libpqxx 6 includes <ciso646>, which warns of itself.
+        return [*flags_of("libpqxx"), "-Wno-cpp", "-lPocoNet", "-lPocoFoundation"]
     run("tests/support/packages.sh", "libcpp-httplib-dev")
     return flags_of("cpp-httplib")
 
