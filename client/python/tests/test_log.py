@@ -1,5 +1,13 @@
 """Warnings, and texts from clients in the log."""
 
+import logging
+import os
+import pathlib
+import subprocess
+import sys
+
+import pytest
+
 import pg_idempotency._base.log
 
 
@@ -34,3 +42,30 @@ def test_warnings_for_invented_methods_do_not_fill_the_memory(start, monkeypatch
     for method in "A", "B", "C", "D", "A":
         service.post(method=method)
     assert len(lines_of(caplog)) == 5  # the first one was forgotten
+
+
+@pytest.mark.parametrize("level, is_logged", [(logging.NOTSET, True), (logging.ERROR, False)])
+def test_only_a_level_silences_the_log_after_a_migration(
+    tmp_path: pathlib.Path, level: int, is_logged: bool
+) -> None:
+    """The stock env.py calls fileConfig(), which changes the logging of the whole process."""
+    program = f"""if True:
+        import logging, alembic.command, alembic.config, flask
+        from pg_idempotency.flask import idempotent
+
+        logging.getLogger("pg_idempotency").setLevel({level})
+        alembic.command.init(alembic.config.Config("alembic.ini"), "migrations")
+        config = alembic.config.Config("alembic.ini")
+        config.set_main_option("sqlalchemy.url", "sqlite://")
+        alembic.command.upgrade(config, "head")
+
+        app = flask.Flask("shop")
+        app.post("/orders")(idempotent(lambda request: None)(lambda: "ordered"))
+        app.test_client().post("/orders", headers={{"Idempotency-Key": "order-1"}})
+    """
+    package = pathlib.Path(pg_idempotency.__file__).parents[1]
+    environment = {**os.environ, "PYTHONPATH": str(package)}
+    command = [sys.executable, "-c", program]
+    result = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert result.returncode == 0, result.stderr
+    assert ("POST /orders got an Idempotency-Key" in result.stderr) == is_logged

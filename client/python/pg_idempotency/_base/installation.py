@@ -76,7 +76,7 @@ def script(schema: str) -> str:
 def showing_warnings(native: Any) -> Iterator[None]:
     """Shows PostgreSQL's warnings on a connection of psycopg or asyncpg, which would drop them.
 
-    They become Python warnings, because the usual env.py of Alembic turns our logger off.
+    They become Python warnings, which a migration shows however its logging is set up.
     """
     texts: list[str] = []
 

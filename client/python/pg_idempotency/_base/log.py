@@ -5,6 +5,7 @@ import functools
 import json
 import logging
 import threading
+from typing import override
 
 import pg_idempotency
 from pg_idempotency._base.failure import Doomed, reason_of
@@ -13,7 +14,21 @@ WARNINGS_MAX = 1000
 PAGES_MAX = 50  # for one warning on a catch-all route, whose paths a client can invent
 QUOTED_MAX = 200  # characters
 
-logger = logging.getLogger("pg_idempotency")
+
+class _EnabledLogger(logging.LoggerAdapter[logging.Logger]):
+    """Enables its logger before each line, so that only a level or a filter silences it.
+
+    The stock env.py of Alembic calls fileConfig(), which disables each logger that it does not
+    list. An application that migrates at its start would never hear of an unprotected write.
+    """
+
+    @override
+    def isEnabledFor(self, level: int) -> bool:
+        self.logger.disabled = False
+        return super().isEnabledFor(level)
+
+
+logger = _EnabledLogger(logging.getLogger("pg_idempotency"))
 # By route and text, the oldest warning first: the pages for which it was logged.
 _warned: dict[tuple[str, str], set[str | None]] = {}
 _lock = threading.Lock()
