@@ -18,7 +18,8 @@ from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._sqlalchemy import private
 from pg_idempotency._transaction.batch import Batch, lend_batching
 from pg_idempotency._transaction.guard import Guard, unservable
-from pg_idempotency._transaction.local_state import ISOLATION_LEVELS, is_stricter, isolation_level
+from pg_idempotency._transaction.local_state import STRICT_LEVELS, is_stricter, isolation_level
+from pg_idempotency._transaction.local_state import level_of_options
 from pg_idempotency._transaction.savepoints import Work
 from pg_idempotency._transaction.transaction import State, Transaction
 
@@ -186,17 +187,20 @@ class LentConnection(private.SQLAlchemyAdapter):
         return self._work is not None and self._guard.has_seen_writes(self._work)
 
     def check_options(self, options: Mapping[str, Any]) -> None:
-        """A savepoint has the isolation level of its transaction. A stricter one does no harm."""
         if self._own is not None or not self._guard.driver.is_postgresql:
             return
-        level = str(options.get("isolation_level")).upper().replace("_", " ")
         if options.get("postgresql_readonly"):
             self._guard.refuse(OTHER_MODE)
-        if level in ISOLATION_LEVELS[2:]:
-            with self._scheduler.mutex:
-                actual = isolation_level(self._guard.driver)
-            if is_stricter(level, actual):
-                self._guard.refuse(OTHER_MODE)
+        self.require_level(level_of_options(options), OTHER_MODE)
+
+    def require_level(self, level: str | None, reason: str) -> None:
+        """A savepoint has the isolation level of its transaction. A stricter one does no harm."""
+        if level is None or level not in STRICT_LEVELS:
+            return
+        with self._scheduler.mutex:
+            actual = isolation_level(self._guard.driver)
+        if is_stricter(level, actual):
+            self._guard.refuse(reason)
 
     # The dialects set modes with these methods, which must not reach the real connection.
 

@@ -2,7 +2,8 @@
 
 The authentication begins such sessions, and so does a handler between its steps. We commit them to
 free their connections. A session would lose its settings that way, such as a tenant's search_path,
-so we repeat those settings when the session begins its next transaction.
+so we repeat those settings when the session begins its next transaction. Its isolation level is
+repeated too, except in the request's transaction, which has to have that level already.
 
 A scoped session serves other requests too, so we end only the transaction that we saw begin.
 """
@@ -17,6 +18,7 @@ from typing import Any
 
 from pg_idempotency._base.log import warn_once
 from pg_idempotency._sql.sql_text import ONLY_CALLS, Writes, text_of
+from pg_idempotency._transaction.local_state import STRICT_LEVELS, level_of_options, level_set_by
 
 MAY_SET = re.compile(r"\b(RE)?SET\b|set_config", re.IGNORECASE)  # quicker than reading the SQL
 UNKNOWN_FUNCTION = (
@@ -34,6 +36,12 @@ class Settings:
     transaction: weakref.ref[Any]  # the outermost one of the session
     statements: list[tuple[str, Any]] = dataclasses.field(default_factory=list)  # with parameters
     function: str | None = None  # that may have set something, but must not run twice
+    level: str | None = None  # the isolation level, if the application has chosen one
+
+    @property
+    def strict_level(self) -> str | None:
+        """The isolation level, unless each transaction has at least that level."""
+        return self.level if self.level in STRICT_LEVELS else None
 
 
 @dataclasses.dataclass
@@ -68,6 +76,8 @@ def share_open_sessions() -> None:
 
 def note_open_session(session: Any, transaction: Any, connection: Any) -> None:
     settings = _by_connection[connection] = Settings(connection.engine, weakref.ref(transaction))
+    if connection.dialect.name == "postgresql":
+        settings.level = level_of_options(connection.get_execution_options())
     _remember(session, settings)
 
 
@@ -118,17 +128,34 @@ def note_statement(connection: Any, cursor: Any, sql: str, parameters: Any, *_: 
         settings.function = call[1] if call else settings.function
         return
     text = text_of(sql)
+    settings.level = level_set_by(text) or settings.level
     names = {setting.name for setting in text.settings} - {"transaction", "constraints"}
     if names and text.writes is not Writes.YES:
         settings.statements.append((sql, parameters))
 
 
+def interrupted_level(session: Any, connection: Any) -> str | None:
+    """The strict isolation level of a session's transaction that we have ended."""
+    settings = _interrupted_settings(session, connection)
+    return settings.strict_level if settings else None
+
+
+def restore_level(session: Any, connection: Any) -> None:
+    """Call this first when a session begins a transaction of its own."""
+    if level := interrupted_level(session, connection):
+        connection.exec_driver_sql(f"SET TRANSACTION ISOLATION LEVEL {level}").close()
+
+
 def restore_settings(session: Any, connection: Any) -> None:
     """Call this when a session begins. It goes on as if we had not ended its transaction."""
-    settings = (_interrupted.get() or {}).get(session)
-    if settings is not None and settings.engine is connection.engine:
+    if settings := _interrupted_settings(session, connection):
         for sql, parameters in settings.statements:
             connection.exec_driver_sql(sql, parameters).close()
+
+
+def _interrupted_settings(session: Any, connection: Any) -> Settings | None:
+    settings = (_interrupted.get() or {}).get(session)
+    return settings if settings is not None and settings.engine is connection.engine else None
 
 
 def is_still_in(session: Any, transaction: weakref.ref[Any]) -> bool:
@@ -153,7 +180,7 @@ def end_open_sessions(commit: bool) -> None:
     for session, settings in reversed(list(_known().items())):
         if not is_still_in(session, settings.transaction):
             continue
-        if interrupted is not None and settings.statements:
+        if interrupted is not None and (settings.statements or settings.strict_level):
             interrupted[session] = settings
         if commit and settings.function is not None:
             warn_once(f"{settings.function}()", UNKNOWN_FUNCTION)

@@ -53,6 +53,10 @@ OPEN_SESSION = (
     "left writes without a commit, so they were rolled back. Commit in the handler, not after it, "
     "or give the route the rule atomic: False."
 )
+STRICTER_SESSION = (
+    "The handler uses a session that began with a stricter isolation level than the request has. "
+    "Set isolation_level in create_engine(), or give the route the rule atomic: False."
+)
 COMMIT_OF_CALLER = (
     "the function below the decorator idempotent left writes without a commit. Put idempotent "
     "above the code that commits. To discard the writes, call rollback()."
@@ -382,6 +386,7 @@ def _note_session(session: Session, begun: Any, connection: Connection) -> None:
     if transaction is None or not transaction.lender.is_lent():
         if not begun.nested:
             sessions.note_open_session(session, begun, connection)
+            sessions.restore_level(session, connection)
             sessions.restore_settings(session, connection)
         return
     # Before the handler runs, we commit the session's open transaction, which ends settings such as
@@ -393,7 +398,14 @@ def _note_session(session: Session, begun: Any, connection: Connection) -> None:
         weakref.ref(session.get_transaction()), running_task()
     )
     if is_first:
+        _require_level_of(session, connection)
         sessions.restore_settings(session, connection)
+
+
+def _require_level_of(session: Session, connection: Connection) -> None:
+    level = sessions.interrupted_level(session, connection)
+    if level is not None and (lent := _lent_behind(connection)) is not None:
+        lent.require_level(level, STRICTER_SESSION)
 
 
 def _note_next_transaction(session: Session, begun: Any) -> None:

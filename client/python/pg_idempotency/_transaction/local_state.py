@@ -5,6 +5,7 @@ because a savepoint has no isolation level of its own.
 """
 
 import re
+from collections.abc import Mapping
 
 from pg_idempotency._base.failure import sqlstate_of
 from pg_idempotency._base.quoting import literal
@@ -25,6 +26,7 @@ CHECK_IS_UNUSABLE = ("42501", "42883", "3F000")
 OUR_CONSTRAINT = """
 SELECT 1 FROM pg_catalog.pg_constraint WHERE conname = 'idempotency_check_completed'"""
 ISOLATION_LEVELS = ["READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
+STRICT_LEVELS = ISOLATION_LEVELS[2:]  # PostgreSQL has no level below READ COMMITTED
 SET_ISOLATION = re.compile(rf"SET TRANSACTION .*ISOLATION LEVEL ({'|'.join(ISOLATION_LEVELS)})")
 NOT_SETTINGS = ("constraints", "transaction", "characteristics", "authorization", "session", "all")
 
@@ -36,6 +38,18 @@ def isolation_level(driver: Driver) -> str:
 
 def is_stricter(level: str, other: str) -> bool:
     return ISOLATION_LEVELS.index(level) > ISOLATION_LEVELS.index(other)
+
+
+def level_of_options(options: Mapping[str, object]) -> str | None:
+    """The isolation level in execution options of SQLAlchemy, as PostgreSQL spells it."""
+    level = options.get("isolation_level")
+    return str(level).upper().replace("_", " ") if level else None
+
+
+def level_set_by(text: Text) -> str | None:
+    """The isolation level of the last SET TRANSACTION in a text."""
+    matches = (SET_ISOLATION.match(" ".join(one.split())) for one in reversed(text.statements))
+    return next((match[1] for match in matches if match), None)
 
 
 def with_level_of_request(driver: Driver, statement: str) -> str | None:
