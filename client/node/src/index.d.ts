@@ -126,6 +126,9 @@ export function install(
  * Lets Knex use the pool that idempotency() has returned, and returns Knex. Its searchPath and
  * pool.afterCreate then apply to all connections of that pool. If the pool has no
  * connectionTimeoutMillis, it gets the time for which Knex would wait for a connection.
+ *
+ * Throws if Knex's connection settings have a stricter isolation level than those of the pool. If a
+ * function gives these settings, the pool refuses to connect instead.
  */
 export function connectKnex<Knex extends { client: unknown }>(knex: Knex, pool: object): Knex;
 
@@ -133,19 +136,26 @@ export function connectKnex<Knex extends { client: unknown }>(knex: Knex, pool: 
  * Lets Sequelize 6 use the pool that idempotency() has returned, and returns Sequelize. Its
  * timezone and its hook afterConnect then apply to all connections of that pool. If the pool has no
  * connectionTimeoutMillis, it gets the value of Sequelize's option pool.acquire.
+ *
+ * Throws if dialectOptions have a stricter isolation level than the settings of the pool.
  */
 export function connectSequelize<Sequelize extends { connectionManager: unknown }>(
   sequelize: Sequelize,
   pool: object,
 ): Sequelize;
 
-/** Add these to the options of a DataSource, so that TypeORM uses the pool of idempotency(). */
+/**
+ * Add these to the options of a DataSource, so that TypeORM uses the pool of idempotency(). If its
+ * connection settings have a stricter isolation level than those of the pool, initialize() fails.
+ */
 export function typeOrmOptions(pool: object): { driver: object };
 
 /**
  * Returns your options for MikroORM 7.1 or later with two additions: MikroORM uses the pool of
  * idempotency(), and its schema tools ignore the schema idempotency. If you installed into another
  * schema, add that schema to schemaGenerator.ignoreSchema.
+ *
+ * If driverOptions have a stricter isolation level than the pool, MikroORM fails to connect.
  */
 export function mikroOrmOptions<Own extends object = object>(
   pool: object,

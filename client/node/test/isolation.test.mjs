@@ -71,3 +71,47 @@ for (const atomic of [true, false]) {
       assert.match(await response.text(), KEPT);
   });
 }
+
+const optionFor = (/** @type {string} */ level) => `-c default_transaction_isolation=${level}`;
+const STRICT = { options: optionFor('serializable') };
+const REPEATABLE = { options: optionFor('repeatable\\ read') };
+const STRICT_URL = `postgres:///?${new URLSearchParams(STRICT)}`;
+
+/**
+ * @param {unknown} connection the settings of Knex
+ * @param {import('pg').PoolConfig} [ofPool]
+ */
+async function levelOfKnex(connection, ofPool) {
+  const { pool } = idempotency(newPool(ofPool), { principal: () => principal, atomic: false });
+  const { rows } = await connectKnex(knex({ client: 'pg', connection }), pool).raw(LEVEL);
+  return rows[0].level;
+}
+
+for (const [name, [connection, ofPool]] of Object.entries({
+  options: [STRICT],
+  'a URL': [STRICT_URL.replace('///', '//localhost/shop')],
+  connectionString: [{ connectionString: STRICT_URL }],
+  'a function': [async () => STRICT],
+  'a long option': [{ options: '--default-transaction-isolation=SERIALIZABLE -c jit=off' }],
+  'options, above the level of the pool': [STRICT, REPEATABLE],
+})) {
+  test(`connectKnex() refuses to lose a level in ${name}`, () =>
+    assert.rejects(levelOfKnex(connection, ofPool), /pg-idempotency.*level serializable/));
+}
+
+for (const [name, [connection, ofPool, level]] of Object.entries({
+  'the same level': [STRICT, { options: `-c jit=off ${STRICT.options}` }, 'serializable'],
+  'that level in its URL': [() => STRICT, { connectionString: STRICT_URL }, 'serializable'],
+  'a stricter level': [REPEATABLE, STRICT, 'serializable'],
+  'the default level': [{ options: optionFor('read\\ committed') }, {}, 'read committed'],
+  'other options': [{ options: '-c jit=off' }, {}, 'read committed'],
+})) {
+  test(`connectKnex() accepts a pool with ${name}`, async () =>
+    assert.equal(await levelOfKnex(connection, ofPool), level));
+}
+
+test('the option that the refusal names gives the pool its level', async () => {
+  const { message } = await levelOfKnex(REPEATABLE).catch((error) => error);
+  const options = JSON.parse(message.match(/Add (".*?")/)[1]);
+  assert.equal(await levelOfKnex(REPEATABLE, { options }), 'repeatable read');
+});

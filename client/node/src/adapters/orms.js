@@ -10,6 +10,7 @@ const {
   poolsOfConnectedPrisma,
   poolsWithMemory,
 } = require('../transaction/pool.js');
+const { requireIsolation } = require('./orm_isolation.js');
 
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('pg').PoolClient} Client */
@@ -103,12 +104,19 @@ function connectKnex(db, pool) {
   const client = db?.client;
   if (client?.driverName !== 'pg')
     throw new TypeError('pg-idempotency: connectKnex() needs Knex with the client pg.');
+  const { options } = originalOf(pool);
+  requireIsolation(options, client.connectionSettings);
   // This Knex belongs to MikroORM 6, whose entities still count as saved after a rollback. So by
   // default, we do not run a handler on this pool a second time (the rule singleAttempt).
   if (client.ormConfig) poolsWithMemory.add(originalOf(pool));
   keepTimeout(pool, timeoutOfKnex(client.config));
   const afterCreate = client.config.pool?.afterCreate;
+  // Knex calls a function that gives its settings only when it connects, so we wait until then too.
+  const { connection: settings } = client.config;
+  let uncheckedSettings = typeof settings === 'function' ? settings : undefined;
   prepareConnections(pool, async (connection) => {
+    if (uncheckedSettings) requireIsolation(options, await uncheckedSettings());
+    uncheckedSettings = undefined;
     client.version ??= await client.checkVersion(connection);
     await client.setSchemaSearchPath(connection);
     if (afterCreate) await promisify(afterCreate)(connection);
@@ -156,6 +164,7 @@ function connectSequelize(db, pool) {
     throw new TypeError(
       'pg-idempotency: connectSequelize() needs Sequelize 6 with the dialect postgres.',
     );
+  requireIsolation(originalOf(pool).options, manager.config.dialectOptions);
   poolsWithMemory.add(originalOf(pool));
   keepTimeout(pool, manager.config.pool.acquire);
   prepareConnections(pool, (client) => prepareForSequelize(db, client));
@@ -181,6 +190,7 @@ function typeOrmOptions(pool) {
   });
   /** @param {import('pg').PoolConfig} [config] */
   function Pool(config) {
+    requireIsolation(originalOf(pool).options, config);
     keepTimeout(pool, config?.connectionTimeoutMillis);
     return sharedPool;
   }
@@ -198,6 +208,7 @@ function mikroOrmOptions(pool, options = {}) {
   const { driverOptions, schemaGenerator } = options;
   poolsWithMemory.add(originalOf(pool));
   const onPoolCreated = (/** @type {Pool} */ own) => {
+    requireIsolation(originalOf(pool).options, own.options);
     keepTimeout(pool, own.options.connectionTimeoutMillis);
     const connect = async () => withTypes(await pool.connect(), own.options.types);
     Object.assign(own, { connect });

@@ -55,13 +55,18 @@ const orms = {
   async [`MikroORM ${mikroVersion}`](pool, options) {
     const all = { ...mikroOptions, ...options };
     const orm = await MikroORM.init(pool ? mikroOrmOptions(pool, all) : all);
-    if (pool && mikroVersion === 6) connectKnex(orm.em.getConnection().getKnex(), pool);
+    try {
+      if (pool && mikroVersion === 6) connectKnex(orm.em.getConnection().getKnex(), pool);
+    } catch (error) {
+      await orm.close(); // its own connection would keep the process alive
+      throw error;
+    }
     return sessionOfMikroOrm(orm);
   },
 };
 
-async function make(connect, options) {
-  const original = new pg.Pool({ max: 2 });
+async function make(connect, options, ofPool) {
+  const original = new pg.Pool({ max: 2, ...ofPool });
   const { pool, keyed } = idempotency(original, { principal: () => principal, onEvent() {} });
   const db = await connect(pool, options);
   toClose.push(db.close, () => original.end());
@@ -85,7 +90,23 @@ const TIMEOUTS = {
   'MikroORM 7': { driverOptions: { connectionTimeoutMillis: 70_000 } },
 };
 
+const STRICT = { options: '-c default_transaction_isolation=serializable' };
+const STRICT_SETTINGS = {
+  TypeORM: { extra: STRICT },
+  'MikroORM 6': { driverOptions: { connection: STRICT } },
+  'MikroORM 7': { driverOptions: STRICT },
+};
+
 for (const [name, connect] of Object.entries(orms)) {
+  test(`${name} keeps the isolation level of its settings, or is refused`, async () => {
+    const readLevel = async (ofPool) => {
+      const { db } = await make(connect, STRICT_SETTINGS[name], ofPool);
+      return (await db.query('SHOW transaction_isolation'))[0].transaction_isolation;
+    };
+    await assert.rejects(readLevel(), /pg-idempotency.*level serializable/);
+    assert.equal(await readLevel(STRICT), 'serializable');
+  });
+
   test(`the pool gets the timeout of ${name}`, async () => {
     const { db, pool } = await make(connect, TIMEOUTS[name]);
     await db.query('SELECT 1');

@@ -16,8 +16,8 @@ const columns = {
 };
 const values = { roles: ['shop_admin'], ages: [1, 5], born: '2000-01-02' };
 
-function make(options, { isConnected = true } = {}) {
-  const original = new pg.Pool({ max: 2 });
+function make(options, { isConnected = true, ofPool = {} } = {}) {
+  const original = new pg.Pool({ max: 2, ...ofPool });
   const { pool, keyed } = idempotency(original, { principal: () => principal });
   const { PGHOST: host, PGDATABASE: database } = process.env;
   const db = new Sequelize({ dialect: 'postgres', host, database, logging: false, ...options });
@@ -114,4 +114,12 @@ test('connectSequelize() refuses anything but Sequelize on PostgreSQL', () => {
     () => connectSequelize({}, make().pool),
     /needs Sequelize 6 with the dialect postgres/,
   );
+});
+
+test('Sequelize keeps the isolation level of its settings, or is refused', async () => {
+  const dialectOptions = { options: '-c default_transaction_isolation=serializable' };
+  assert.throws(() => make({ dialectOptions }), /pg-idempotency.*level serializable/);
+  const { db } = make({ dialectOptions }, { ofPool: dialectOptions });
+  const row = await db.query('SHOW transaction_isolation', { plain: true });
+  assert.equal(row.transaction_isolation, 'serializable');
 });
