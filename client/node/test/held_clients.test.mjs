@@ -2,9 +2,12 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import pg from 'pg';
+import { idempotency, protect } from 'pg-idempotency';
 import { service } from './own_commits.mjs';
+import { principal } from './support.mjs';
 
 const LEADER = fileURLToPath(new URL('leader.mjs', import.meta.url));
 const LOGGED_LOSS = /pg-idempotency: lost a database connection/g;
@@ -12,23 +15,40 @@ const LOGGED_LOSS = /pg-idempotency: lost a database connection/g;
 /** @param {string[]} args of leader.mjs */
 const loseLock = (...args) => spawnSync(process.execPath, [LEADER, ...args], { encoding: 'utf8' });
 
-test('a process that relies on ending with its lock still ends after protect()', () => {
-  const { stdout, stderr } = loseLock('protect()');
-  assert.equal(stdout, '');
-  assert.match(stderr, /Unhandled 'error' event/);
-});
-
-for (const setUp of ['a request with a key', 'idempotency()', 'connectKnex()']) {
-  test(`a process survives a lost client after ${setUp}, and the loss is logged`, () => {
+for (const setUp of ['protect()', 'idempotency()', 'own commits', 'one transaction']) {
+  test(`a process that relies on ending with its lock still ends after ${setUp}`, () => {
     const { stdout, stderr } = loseLock(setUp);
-    assert.deepEqual([stdout, stderr.match(LOGGED_LOSS)?.length], ['survived\n', 1]);
+    assert.equal(stdout, '');
+    assert.match(stderr, /Unhandled 'error' event/);
   });
 }
 
-test("the README's listener ends a process whose client has served a key", () => {
-  const { status, stdout, stderr } = loseLock('a request with a key', 'listens');
+test('a process survives a lost client after connectKnex(), as with Knex, and logs it', () => {
+  const { stdout, stderr } = loseLock('connectKnex()');
+  assert.deepEqual([stdout, stderr.match(LOGGED_LOSS)?.length], ['survived\n', 1]);
+});
+
+test("the README's listener ends a process after connectKnex()", () => {
+  const { status, stdout, stderr } = loseLock('connectKnex()', 'listens');
   assert.deepEqual([status, stdout, stderr], [1, '', '']);
 });
+
+for (const [name, setUp] of Object.entries({ protect, idempotency })) {
+  test(`${name}() survives the loss of a client that nobody has received yet`, async (t) => {
+    const pool = new pg.Pool({ max: 1 });
+    t.after(() => pool.end());
+    setUp(pool, { principal: () => principal, atomic: false });
+    await pool.query('SELECT'); // so that the client is not a new one
+    pool.once('acquire', (client) =>
+      process.nextTick(() => client.emit('error', new Error('lost in the handover'))),
+    );
+    const client = await pool.connect();
+    await setImmediate();
+    const listeners = client.listenerCount('error');
+    client.release();
+    assert.equal(listeners, 0);
+  });
+}
 
 test("a process survives a lost client with the upgrading page's listener", () => {
   assert.equal(loseLock("the upgrading page's listener").stdout, 'survived\n');

@@ -10,12 +10,23 @@ const [setUp, listens] = process.argv.slice(2);
 const pool = new pg.Pool({ max: 1 });
 const options = { principal: () => 42, keyFormat: 'text', maxBodyValues: 1000, atomic: false };
 
+/** @param {{ atomic: boolean }} mode */
+async function serveKey(mode) {
+  const POST = protect(pool, { ...options, ...mode }).keyed(async () => {
+    await pool.query('SELECT pg_current_xact_id()');
+    return Response.json({});
+  });
+  const headers = { 'Idempotency-Key': randomUUID() };
+  const response = await POST(new Request('http://shop.test/', { method: 'POST', headers }));
+  assert.equal(response.status, 200);
+}
+
 /** @type {Record<string, () => unknown>} */
 const SET_UPS = {
   'protect()': () => protect(pool, options),
-  "the upgrading page's listener"() {
-    protect(pool, options);
+  async "the upgrading page's listener"() {
     new Function('pool', example('node-survive-loss'))(pool);
+    await serveKey({ atomic: false });
   },
   'idempotency()': () => idempotency(pool, options),
   async 'connectKnex()'() {
@@ -23,15 +34,8 @@ const SET_UPS = {
     protect(pool, options);
     await connectKnex(knex({ client: 'pg' }), pool).raw('SELECT');
   },
-  async 'a request with a key'() {
-    const POST = protect(pool, options).keyed(async ({ idempotency: { markEffect } }) => {
-      await markEffect();
-      return Response.json({});
-    });
-    const headers = { 'Idempotency-Key': randomUUID() };
-    const response = await POST(new Request('http://shop.test/', { method: 'POST', headers }));
-    assert.equal(response.status, 200);
-  },
+  'own commits': () => serveKey({ atomic: false }),
+  'one transaction': () => serveKey({ atomic: true }),
 };
 await SET_UPS[setUp]();
 

@@ -463,8 +463,11 @@ test('if the response to COMMIT is lost, a retry has no second effect, but with 
     res.status(201).json({});
   };
   const [ours, theirs] = [randomUUID(), randomUUID()];
-  const theirHandler = (req, res, pool) =>
-    others.getSharedIdempotencyService().isHit(req) || handler(theirs)(req, res, pool);
+  const theirHandler = (req, res, pool) => {
+    // Drizzle does not listen on the client that it borrows, whose loss would end the process.
+    pool.once('acquire', (client) => client.on('error', () => {}));
+    return others.getSharedIdempotencyService().isHit(req) || handler(theirs)(req, res, pool);
+  };
   const poolOptions = { host: '127.0.0.1', port: Number(process.env.PROXY_PORT) };
   const events = [];
   const services = [

@@ -4,6 +4,7 @@
 const { promisify } = require('node:util');
 const { warn } = require('../base/log.js');
 const { watchPool } = require('../own_commits/watch.js');
+const { surviveLossInHandover } = require('../postgres/driver.js');
 const { current, isInside } = require('../transaction/transaction.js');
 const {
   ambient,
@@ -63,13 +64,7 @@ function chooserFor(original) {
 /** @param {any} own */
 function adoptPool(own) {
   watchPool(own);
-  // A new client can be lost before our await gets it. Without a listener, that ends the process.
-  // Later errors are the application's, which may rely on ending when it loses a lock.
-  own.on?.('connect', (/** @type {any} */ client) => {
-    const ignore = () => {};
-    client.on('error', ignore);
-    setImmediate(() => client.off('error', ignore));
-  });
+  surviveLossInHandover(own);
   const { options, Client } = own;
   const [connect, query, emit] = ['connect', 'query', 'emit'].map((name) => own[name]?.bind(own));
   const members = { options, Client, connect, query, emit };

@@ -97,24 +97,29 @@ function logLoss(client, error) {
   console.error(`pg-idempotency: lost a database connection: ${error.message}`);
 }
 
-/** @type {WeakSet<object>} */
-const ownListeners = new WeakSet();
+/**
+ * Keeps the loss of a client from ending the process, for the rest of the client's life. The
+ * application may have held a lock on that client, so we log a loss for which nobody else listens.
+ * @param {any} client
+ */
+function surviveLoss(client) {
+  client.on('error', (/** @type {Error} */ error) => {
+    if (client.listenerCount('error') === 1) logLoss(client, error);
+  });
+}
 
 /**
- * Keeps the loss of a client from ending the process. The listener stays for the client's life,
- * because programs rely on it to survive a restart of PostgreSQL. The application may have held a
- * lock on that client, so we log a loss for which nobody else listens.
- * @param {any} client
- * @param {(error: Error) => void} [onLoss]
+ * A client can be lost after the pool has handed it out, and before our await gets it. Without a
+ * listener, that ends the process. Later errors belong to the borrower, which may rely on ending
+ * when it loses a lock.
+ * @param {import('pg').Pool} pool
  */
-function surviveLoss(client, onLoss) {
-  const isOwn = (/** @type {object} */ one) => ownListeners.has(one);
-  const listener = (/** @type {Error} */ error) => {
-    if (client.listeners('error').every(isOwn)) logLoss(client, error);
-    onLoss?.(error);
-  };
-  ownListeners.add(listener);
-  client.on('error', listener);
+function surviveLossInHandover(pool) {
+  pool.on?.('acquire', (client) => {
+    const ignore = () => {};
+    client.on('error', ignore);
+    setImmediate(() => client.off('error', ignore));
+  });
 }
 
 /**
@@ -355,7 +360,10 @@ class Driver {
   /** @type {Map<string, string> | undefined} */
   #prepared;
   #hadPipeline = false;
-  #isAttached = false;
+  #onLoss = (/** @type {Error} */ error) => {
+    logLoss(this.client, error);
+    this.#observer?.onLoss(error);
+  };
 
   /** @param {any} client */
   static of(client) {
@@ -368,10 +376,6 @@ class Driver {
   constructor(client) {
     const connection = connectionOf(client);
     this.client = client;
-    surviveLoss(client, (error) => {
-      if (this.#isAttached) logLoss(client, error);
-      this.#observer?.onLoss(error);
-    });
     connection.on('errorMessage', (/** @type {unknown} */ error) => this.#observer?.onError(error));
     connection.on('commandComplete', (/** @type {{ text: string }} */ { text }) =>
       this.#observer?.onCommand(text),
@@ -381,17 +385,21 @@ class Driver {
     );
   }
 
-  /** @param {Observer} [observer] */
+  /**
+   * Until detach(), the loss of the client is ours to handle. Afterwards it ends the process unless
+   * the application listens, as it does for a client that has never served a key.
+   * @param {Observer} [observer]
+   */
   attach(observer) {
     this.#observer = observer;
-    this.#isAttached = true;
+    this.client.on('error', this.#onLoss);
     this.#hadPipeline = this.client.pipeline;
     this.client.pipeline = false; // it would refuse a Batch
   }
 
   detach() {
     this.#observer = undefined;
-    this.#isAttached = false;
+    this.client.off('error', this.#onLoss);
     this.client.pipeline = this.#hadPipeline;
   }
 
@@ -720,6 +728,7 @@ exports.isCursor = isCursor;
 exports.isDriverTimeout = isDriverTimeout;
 exports.newClientOf = newClientOf;
 exports.surviveLoss = surviveLoss;
+exports.surviveLossInHandover = surviveLossInHandover;
 exports.textOf = textOf;
 exports.watchCursor = watchCursor;
 exports.withoutCallback = withoutCallback;

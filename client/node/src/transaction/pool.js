@@ -1,7 +1,7 @@
 'use strict';
 // Builds the pool that handlers and ORMs use, which routes queries into the transaction of their
 // request. It also takes the connections for those transactions from the real pool.
-const { surviveLoss } = require('../postgres/driver.js');
+const { surviveLossInHandover } = require('../postgres/driver.js');
 const { current, isInside } = require('./transaction.js');
 const { CheckStatements } = require('./deferred.js');
 const { member, queryFunction } = require('./link.js');
@@ -159,9 +159,9 @@ function connectIn(pool, transaction) {
  * @returns {Pool}
  */
 function ambient(pool) {
-  // A lost connection is an event. Without a listener it ends the process.
-  const ignore = () => {};
-  pool.on('error', ignore).on('connect', (client) => surviveLoss(client));
+  // The loss of an idle connection is an event of the pool. Without a listener it ends the process.
+  pool.on('error', () => {});
+  surviveLossInHandover(pool);
   warnOfDirectUse(pool);
   const warnOfPrisma = prismaDetector(pool);
   const proxy = new Proxy(pool, {

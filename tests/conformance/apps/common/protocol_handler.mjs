@@ -17,6 +17,8 @@ const FOR_FAILOVERS = {
 
 // The package leaves one connection of its pool to others, so requests get four.
 const original = new pg.Pool({ max: 5, ...(expectsFailovers && FOR_FAILOVERS) });
+// Rules cut the connections that handlers have borrowed, and pg would then end the process.
+original.on('connect', (client) => client.on('error', () => {}));
 
 const LISTED = { temporaryStatuses: [410, 423, 503], replayCookies: ['basket', 'theme'] };
 const ANY_KEY = {
