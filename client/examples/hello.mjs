@@ -3,10 +3,11 @@ import pg from 'pg';
 import { protect } from 'pg-idempotency';
 
 const pool = new pg.Pool({ database: 'shop' });
+const users = new Map([['Bearer secret', { id: 42 }]]); // stands for your own users
 
 function authenticate(req, res, next) {
-  if (req.headers.authorization !== 'Bearer secret') return res.sendStatus(401);
-  req.user = { id: 42 }; // look up your own users here
+  req.user = users.get(req.headers.authorization);
+  if (!req.user) return res.sendStatus(401);
   next();
 }
 

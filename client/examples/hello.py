@@ -3,6 +3,8 @@ from pg_idempotency import install
 from pg_idempotency.flask import idempotency
 from sqlalchemy import create_engine, text
 
+USERS = {'Bearer secret': 42}  # stands for your own users
+
 engine = create_engine('postgresql+psycopg2:///shop')
 with engine.begin() as connection:
     install(connection)  # the functions and tables, usually in a migration
@@ -21,9 +23,9 @@ Session = idempotency(
 
 @app.before_request
 def authenticate():
-    if request.headers.get('Authorization') != 'Bearer secret':
+    g.user_id = USERS.get(request.headers.get('Authorization'))
+    if g.user_id is None:
         abort(401)
-    g.user_id = 42  # look up your own users here
 
 
 @app.post('/orders')

@@ -175,6 +175,7 @@ mkdir "$work/site"
 cp -r "$terminal"/shop/.venv/lib/*/site-packages/pg_idempotency "$work/site" || true # the next test says so
 typed "export PYTHONPATH=$work/site"
 test_that 'FastAPI: a retry gets the first response' fastapi_replays
+test_that 'FastAPI: a stranger gets no replay' responses_are '401 401' "$uuid7" /orders wrong
 test_that 'Django: a new project takes the settings of the README' new_django_project
 test_that 'Django: the key of an anonymous request has no effect, and the log says so' django_ignores_anonymous_key
 test_that 'Django: the test of the guide passes, and hooks run as it says' django_tests_pass

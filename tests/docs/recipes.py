@@ -28,6 +28,7 @@ from harness import Wait
 from stock_server import Shop, stock_server
 
 MESSAGE_IDS = json.loads((ROOT / "tests/vectors/keys.json").read_text())["message_ids"]
+SIGNED_IN = {"Authorization": "Bearer secret"}
 
 
 def current_recipes():
@@ -61,13 +62,17 @@ def start(folder, title, **environment):
     return Program(folder, language, text, **environment)
 
 
-def start_copy(folder: pathlib.Path, title: str, changes: dict[str, str]) -> Program:
+def refuses_a_stranger(program: Program, path: str, headers: dict[str, str]) -> bool:
+    return program.post(path, {}, **{**headers, "Authorization": "Bearer wrong"})[0] == 401
+
+
+def start_copy(folder: pathlib.Path, title: str, changes: dict[str, str], **environment: str) -> Program:
     """The program of a recipe, as a user would change it for a second purpose."""
     (language, text), = BLOCKS[title]
     for old, new in changes.items():
         assert old in text, old
         text = text.replace(old, new)
-    return Program(folder, language, text)
+    return Program(folder, language, text, **environment)
 
 
 def key():
@@ -110,7 +115,8 @@ def charge_a_card_once(folder, db):
     provider = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Provider)
     provider.handle_error = lambda *_: None  # of clients that were killed
     threading.Thread(target=provider.serve_forever, daemon=True).start()
-    program = start(folder, "Charge a card once", PROVIDER=f"http://127.0.0.1:{provider.server_port}")
+    second_token = {"new Map([": "new Map([['Bearer refreshed', { id: 42 }], "}
+    program = start_copy(folder, "Charge a card once", second_token, PROVIDER=f"http://127.0.0.1:{provider.server_port}")
     db.execute("""
         CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END';
         CREATE CONSTRAINT TRIGGER wait AFTER INSERT ON payments DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait()""")
@@ -135,17 +141,17 @@ def charge_a_card_once(folder, db):
         elif moment != "end":
             killed_while_it_waits_for({"effect": "LOCK TABLE payments IN SHARE MODE", "commit": "SELECT pg_advisory_xact_lock(1)"}[moment])
 
-    tokens = (f"token {number}" for number in range(1000))
     for moment in ("before", "after", "effect", "commit", "end"):
         Provider.charges, Provider.before, Provider.after = {}, once(lambda: None), once(lambda: None)
-        headers = {"Idempotency-Key": key(), "Authorization": "customer"}
+        headers = {"Idempotency-Key": key(), **SIGNED_IN}
         until(lambda: program.post("/", {}))
         at_the(moment)
         if moment != "end":
             program.process.wait()
             program.start()
         first = until(lambda: program.post("/payments", {"amount": 5}, **headers))
-        second = program.post("/payments", {"amount": 5}, **{**headers, "Authorization": next(tokens)})  # the client has refreshed it
+        second = program.post("/payments", {"amount": 5}, **{**headers, "Authorization": "Bearer refreshed"})
+        assert refuses_a_stranger(program, "/payments", headers)
         assert first[0] == second[0] == 201 and first[2] == second[2] and second[1]["Idempotent-Replay"] == "true", (moment, first, second)
         # a late retry, when everybody has forgotten the key
         pass_days(db, 2)
@@ -156,7 +162,7 @@ def charge_a_card_once(folder, db):
         payments = db.execute("WITH gone AS (DELETE FROM payments RETURNING 1) SELECT count(*) FROM gone").fetchone()[0]
         assert (payments, len(Provider.charges)) == (1, 1), (moment, payments, Provider.charges)
     # only a decision is stored, and a declined charge has an id too
-    headers = {"Idempotency-Key": key()}
+    headers = {"Idempotency-Key": key(), **SIGNED_IN}
     for Provider.status, status in (409, 500), (429, 500), (503, 500), (402, 422), (200, 422):
         response = program.post("/payments", {"amount": 5}, **headers)
         assert response[0] == status, (Provider.status, response)
@@ -284,10 +290,11 @@ def accept_many_items_at_once(folder, db):
     until(lambda: program.post("/", {}))
 
     def send(*items):
-        status, _, body = program.post("/orders/bulk", items)
+        status, _, body = program.post("/orders/bulk", items, **SIGNED_IN)
         assert status == 200, (status, body)
         return {result["key"]: (result["status"], result["body"]) for result in json.loads(body)}
     items = [{"key": key(), "sku": "M", "quantity": quantity} for quantity in (1, 1000, "many", *range(2, 20))]
+    assert refuses_a_stranger(program, "/orders/bulk", {})
     first = send(*items[:3])
     assert [first[item["key"]][0] for item in items[:3]] == [201, 400, 400], first
     # Retries in both orders, at once, do only the items that were not there.
@@ -305,7 +312,7 @@ def accept_many_items_at_once(folder, db):
     items = [{"key": key(), "sku": "N", "quantity": quantity} for quantity in range(3)]
     with psycopg.connect() as other, concurrent.futures.ThreadPoolExecutor() as pool:
         other.execute("SELECT idempotency_begin_request(idempotency_key('partner'), %s, 'orders.create', sha256(''))", [items[2]["key"]])
-        response = pool.submit(program.post, "/orders/bulk", items)
+        response = pool.submit(program.post, "/orders/bulk", items, **SIGNED_IN)
         until(lambda: db.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone()[0])
         program.kill()
         assert response.result() is None
@@ -332,14 +339,15 @@ BROWSER = """
     Date.now = () => now() + Number(process.env.DAYS ?? 0) * 86_400_000;
     const { fetch } = globalThis;
     globalThis.fetch = async (path, options) => {
-      const response = await fetch(new URL(path, process.env.SERVICE), options).catch((error) => console.log('no response') ?? Promise.reject(error));
+      const headers = { ...options.headers, Authorization: 'Bearer secret' };
+      const response = await fetch(new URL(path, process.env.SERVICE), { ...options, headers }).catch((error) => console.log('no response') ?? Promise.reject(error));
       console.log('received', response.status);
       if (response.status === Number(process.env.EMPTY_BATTERY_AT)) process.exit();
       return response;
     };
     const { send, write } = await import('./client.mjs');
-    for (const quantity of process.argv.slice(2)) write('/orders', { sku: 'offline', quantity: Number(quantity) });
-    await send();"""
+    for (const quantity of process.argv.slice(2)) write(process.env.USER_ID, '/orders', { sku: 'offline', quantity: Number(quantity) });
+    await send(process.env.USER_ID);"""
 
 
 def keep_writes_while_offline(folder, db):
@@ -354,7 +362,7 @@ def keep_writes_while_offline(folder, db):
     service.kill()
 
     def browser(*quantities, **environment):
-        environment = {**os.environ, "SERVICE": f"http://127.0.0.1:{service.port}", **environment}
+        environment = {**os.environ, "SERVICE": f"http://127.0.0.1:{service.port}", "USER_ID": "42", **environment}
         return subprocess.Popen(["node", "browser.mjs", *quantities], cwd=folder, env=environment, stdout=subprocess.PIPE, text=True)
 
     def until_it_says(page, line):
@@ -375,6 +383,10 @@ def keep_writes_while_offline(folder, db):
     # The response to the first write is lost, and the phone is off for weeks.
     until_it_says(page, "received 201")
     assert page.wait() == 0
+    # Neither another user of the device nor a page without a user sends the waiting writes.
+    for user, status in ("4", 0), ("", 1):
+        page = browser(USER_ID=user)
+        assert (page.communicate()[0], page.returncode) == ("", status)
     pass_days(db, 29)
     output, _ = browser("4", DAYS="28.9").communicate()
     assert re.findall("^response.*", output, re.M) == ["response 201 1", "response 409 101", "response 201 2", "response 201 3", "response 201 4"], output
@@ -394,7 +406,7 @@ def give_an_ai_agent_a_tool(folder, db):
         import { StdioClientTransport } from '@modelcontextprotocol/sdk/client/stdio.js';
         for (const [run, order] of [['1', { sku: 'A', quantity: 2 }], ['1', { quantity: 2, sku: 'A' }], ['1', { sku: 'A', quantity: 3 }], ['2', { sku: 'A', quantity: 2 }]]) {
           const client = new Client({ name: 'agent', version: '1' });
-          await client.connect(new StdioClientTransport({ command: 'node', args: ['program.mjs'], env: { ...process.env, AGENT_RUN: run } }));
+          await client.connect(new StdioClientTransport({ command: 'node', args: ['program.mjs'], env: { ...process.env, AGENT_USER: '42', AGENT_RUN: run } }));
           const results = await Promise.all([1, 2].map(() => client.callTool({ name: 'create_order', arguments: order })));
           console.log(results[0].isError ? results[0] : results.map((result) => result.content[0].text).join(' '));
           await client.close();
@@ -419,14 +431,15 @@ def sell_to_ai_agents(folder, db):
     until(lambda: program.post("/", {}))
 
     def post(quantity=1, path="", **header):
-        status, headers, body = program.post(f"/checkout_sessions{path}", {"items": [{"id": "ACP", "quantity": quantity}]}, **header)
+        status, headers, body = program.post(f"/checkout_sessions{path}", {"items": [{"id": "ACP", "quantity": quantity}]}, **SIGNED_IN, **header)
         return status, json.loads(body), *map(headers.get, ("Idempotency-Key", "Idempotent-Replayed", "Retry-After"))
     name, running = {"Idempotency-Key": "any text"}, uuid.uuid5(uuid.NAMESPACE_URL, "/checkout_sessions running")
     first = post(**name)
     assert first[::2] == (201, "any text", None) and post(**name) == (*first[:3], "true", None), first
+    assert refuses_a_stranger(program, "/checkout_sessions", name)
     assert post(path=f"/{first[1]['id']}/cancel", **name)[:4:3] == (200, None)  # on another path, the key is another one
     with db.transaction(force_rollback=True):
-        db.execute("SELECT idempotency_begin(idempotency_key('user', 'the only agent'), %s, 'x', sha256(''))", [running])
+        db.execute("SELECT idempotency_begin(idempotency_key('user', '42'), %s, 'x', sha256(''))", [running])
         errors = [(status, body["code"], wait) for status, body, *_, wait in (post(**{"Idempotency-Key": "running"}), post(2, **name), post())]
     assert errors == [(409, "idempotency_in_flight", "1"), (422, "idempotency_conflict", None), (400, "idempotency_key_required", None)], errors
     program.kill()
@@ -436,10 +449,11 @@ def write_an_outbox(folder, db):
     db.execute("TRUNCATE outbox RESTART IDENTITY")
     program = start(folder, "Write an outbox")
     until(lambda: program.post("/", {}))
-    headers = {"Idempotency-Key": key(), "Authorization": "customer"}
+    headers = {"Idempotency-Key": key(), **SIGNED_IN}
     with concurrent.futures.ThreadPoolExecutor(20) as pool:
         bodies = {response[:1] + response[2:] for response in pool.map(lambda _: program.post("/orders", {"sku": "O", "quantity": 1}, **headers), range(20))}
     assert len(bodies) == 1 and bodies.pop()[0] == 201
+    assert refuses_a_stranger(program, "/orders", headers)
     assert program.post("/orders", {"sku": "O", "quantity": 101}, **{**headers, "Idempotency-Key": key()})[0] == 409
     assert db.execute("SELECT topic, message ->> 'sku' FROM outbox").fetchall() == [("order.created", "O")]
     program.kill()

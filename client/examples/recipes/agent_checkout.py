@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import uuid
 
-from flask import Flask, Response, g, request
+from flask import Flask, Response, abort, g, request
 from pg_idempotency.flask import idempotency
 from sqlalchemy import create_engine, text
 
@@ -19,6 +19,7 @@ CODES = {
     "request_in_progress": "idempotency_in_flight",
 }
 TYPES = {500: "processing_error", 503: "service_unavailable"}
+AGENTS = {"Bearer secret": 42}  # stands for your own access tokens
 
 app = Flask(__name__)
 Session = idempotency(
@@ -26,7 +27,7 @@ Session = idempotency(
     create_engine("postgresql:///shop"),
     atomic=True,
     transaction_without_key=False,
-    principal=lambda request: "the only agent",  # look up the access token here
+    principal=lambda request: g.agent_id,
 )
 
 
@@ -37,6 +38,11 @@ def read_key() -> None:
     request.environ["HTTP_IDEMPOTENCY_KEY"] = g.key and str(
         uuid.uuid5(uuid.NAMESPACE_URL, f"{request.path} {g.key}")
     )
+
+
+@app.before_request
+def authenticate() -> None:
+    g.agent_id = AGENTS.get(request.headers.get("Authorization", "")) or abort(401)
 
 
 @app.after_request

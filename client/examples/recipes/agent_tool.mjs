@@ -1,14 +1,17 @@
 // An MCP server. Its tool creates one order, no matter how often the model calls it in one run.
-// Your agent sets AGENT_RUN when it starts the server, and sets the same value to continue a run.
+// Your agent starts the server with AGENT_USER, the id of the user for whom it acts, and with
+// AGENT_RUN. It sets the same values to continue a run.
 import { McpServer } from '@modelcontextprotocol/sdk/server/mcp.js';
 import { StdioServerTransport } from '@modelcontextprotocol/sdk/server/stdio.js';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { z } from 'zod';
 
+if (!process.env.AGENT_USER) throw new Error('Set AGENT_USER to the id of the user.');
+
 const { pool, idempotentTool } = idempotency(new pg.Pool({ database: 'shop' }), {
   atomic: true,
-  principal: () => 'agents',
+  principal: () => process.env.AGENT_USER,
   run: () => process.env.AGENT_RUN,
   transactionWithoutKey: false,
 });

@@ -26,8 +26,10 @@ async function charge(id, amount) {
   return response.json();
 }
 
+const users = new Map([['Bearer secret', { id: 42 }]]); // stands for your own users
 const authenticate = (req, res, next) => {
-  req.user = { id: 42 }; // look up the user of the access token here
+  req.user = users.get(req.headers.authorization);
+  if (!req.user) return res.sendStatus(401);
   next();
 };
 const app = express().use(express.json(), authenticate);

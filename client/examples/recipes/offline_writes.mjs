@@ -3,26 +3,37 @@
 //
 // After 29 days we give up on a write, because its key expires soon and a retry would run again.
 // The event then has the status null, so ask the user to check whether the write took effect.
-const prefix = 'write ';
+//
+// Each user of a device has a separate queue, because a write goes out with the cookies of whoever
+// is signed in. For the same reason, load the page anew when the user changes, also in other tabs.
 const patience = 29 * 86_400_000; // a day less than the server keeps a key
 const timeOf = (key) => parseInt(key.replace('-', '').slice(0, 12), 16);
-const waiting = () =>
+const waiting = (prefix) =>
   Object.keys(localStorage)
     .filter((name) => name.startsWith(prefix))
     .sort();
 
+/** @type {(user: string | number) => string} */
+function prefixOf(user) {
+  if (!['string', 'number'].includes(typeof user) || user === '') {
+    throw new TypeError('Pass the id of the user who is signed in, as a string or a number.');
+  }
+  return `write ${encodeURIComponent(user)} `;
+}
+
 /**
  * Call this once, when the user acts. The key begins with the time, so the writes stay in order.
- * @type {(path: string, body: unknown) => void}
+ * @type {(user: string | number, path: string, body: unknown) => void}
  */
-export function write(path, body) {
-  const last = waiting().pop()?.slice(prefix.length) ?? '0';
+export function write(user, path, body) {
+  const prefix = prefixOf(user);
+  const last = waiting(prefix).pop()?.slice(prefix.length) ?? '0';
   const time = Math.max(Date.now(), timeOf(last) + 1)
     .toString(16)
     .padStart(12, '0');
   const key = `${time.slice(0, 8)}-${time.slice(8)}-7${crypto.randomUUID().slice(15)}`;
   localStorage.setItem(prefix + key, JSON.stringify({ path, body }));
-  send();
+  send(user);
 }
 
 async function attempt(key, { path, body }) {
@@ -51,11 +62,15 @@ async function attempt(key, { path, body }) {
 
 let isSending = false;
 
-/** Call this when the page is loaded. */
-export async function send() {
+/**
+ * Call this when the page is loaded.
+ * @type {(user: string | number) => Promise<void>}
+ */
+export async function send(user) {
+  const prefix = prefixOf(user);
   if (isSending) return;
   isSending = true;
-  for (let name, pause = 1000; (name = waiting()[0]);) {
+  for (let name, pause = 1000; (name = waiting(prefix)[0]);) {
     const request = JSON.parse(localStorage.getItem(name));
     const response = await attempt(name.slice(prefix.length), request);
     if (response) {

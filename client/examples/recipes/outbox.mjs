@@ -22,8 +22,10 @@ api.post('/orders', async (req, res) => {
   if (order.quantity > 100) res.status(409).json({ code: 'out_of_stock' });
   else res.status(201).json(order);
 });
+const users = new Map([['Bearer secret', { id: 42 }]]); // stands for your own users
 const authenticate = (req, res, next) => {
-  req.user = { id: 42 }; // look up your own users here
+  req.user = users.get(req.headers.authorization);
+  if (!req.user) return res.sendStatus(401);
   next();
 };
 express().use(express.json(), authenticate, idempotent(api)).listen(8080, '127.0.0.1');
@@ -35,6 +37,8 @@ express().use(express.json(), authenticate, idempotent(api)).listen(8080, '127.0
  */
 export async function relay(send) {
   const client = await pool.connect();
+  const ignore = () => {};
+  client.on('error', ignore); // or a lost connection would end the process
   try {
     await client.query('BEGIN');
     const { rows } = await client.query(
@@ -47,6 +51,6 @@ export async function relay(send) {
     await client.query('ROLLBACK');
     throw error;
   } finally {
-    client.release();
+    client.off('error', ignore).release();
   }
 }

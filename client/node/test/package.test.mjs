@@ -239,10 +239,19 @@ test('the programs in README.md run, and a retry gets the first response', async
     const server = app.listen(8080, '127.0.0.1');
     if (typeof shutDown === 'function') process.on('SIGTERM', () => shutDown(server));`;
   const withPool = (part) => `import pg from 'pg'; const pool = new pg.Pool({ database: 'shop' }); ${part}`;
-  const programs = [
+  const authentication = `const userOf = (token) => (token === 'Bearer secret' ? { id: 42 } : undefined);
+    const findUser = async (request) => userOf(request.headers.get('authorization'));
+    async function authenticate(request, reply) {
+      request.user = userOf(request.headers.authorization);
+      if (!request.user) return reply.code(401).send();
+    }`;
+  const withUsers = [
     example('node-hello'),
-    withPool(example('node-fastify')),
-    withPool(served(example('node-next'))),
+    withPool(`${authentication} ${example('node-fastify')}`),
+    withPool(`${authentication} ${served(example('node-next'))}`),
+  ];
+  const programs = [
+    ...withUsers,
     appWith(example('node-own-commits')),
     wholeOf(example('node-steps')),
   ];
@@ -259,8 +268,11 @@ test('the programs in README.md run, and a retry gets the first response', async
     let first;
     while (!first && service.exitCode === null) first = await send().catch(() => pause(50));
     const retry = await send();
+    headers.Authorization = 'Bearer wrong';
+    const ofStranger = await send();
     const exit = once(service, 'exit');
     service.kill();
+    if (withUsers.includes(program)) assert.equal(ofStranger.status, 401);
     assert.equal(retry.headers.get('idempotent-replay'), 'true');
     assert.equal(await retry.text(), await first.text());
     await exit;
