@@ -14,13 +14,20 @@ import (
 // The connector of your application's pool, from pgx's stdlib.GetConnector or pq.NewConnector.
 var connector driver.Connector
 
+type userKey struct{}
+
+// userID returns the id that your authentication has put into the request's context. That
+// middleware has to run before Wrap.
+func userID(r *http.Request) string {
+	id, _ := r.Context().Value(userKey{}).(string)
+	return id
+}
+
 func Example() {
 	keys := sql.OpenDB(connector)
 	keys.SetMaxOpenConns(10)
 	keys.SetConnMaxLifetime(5 * time.Minute)
-	once := idempotency.New(keys, idempotency.Options{
-		Principal: func(*http.Request) string { return "42" }, // ask your authentication here
-	})
+	once := idempotency.New(keys, idempotency.Options{Principal: userID})
 
 	http.Handle("/orders", once.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusCreated)
@@ -31,7 +38,7 @@ func Example() {
 func ExampleDB_InTx() {
 	db := idempotency.SQL(sql.OpenDB(connector), nil) // a pool that only InTx uses
 	once := idempotency.New(sql.OpenDB(connector), idempotency.Options{
-		Principal: func(*http.Request) string { return "42" },
+		Principal: userID,
 		Routes:    func(*http.Request) idempotency.Rules { return idempotency.Rules{Atomic: db} },
 	})
 
