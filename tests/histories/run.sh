@@ -26,7 +26,6 @@ record() { # WAY [COMMAND...]: on servers of its own
   proxy=$!
   [[ $# == 1 || $1 == *_broken* ]] || options=(--proxy "$port")
   [[ $1 != *_atomic ]] || options+=(--without-steps)
-  [ "$1" != spring_atomic ] || command=(env PGHOST=127.0.0.1 PGPORT="$port" "${command[@]}") # JDBC needs TCP
   if [[ $1 == own_* || $1 == at_most_once* ]]; then
     sql "$conninfo" "SELECT idempotency_configure('takeover_after', '1s'), idempotency_configure('wait_timeout', '200ms')" >/dev/null
     command=(env PGHOST=127.0.0.1 PGPORT="$port" "${command[@]}") options+=(--own-commits)
@@ -73,7 +72,7 @@ of_service() { # WAY SERVICE
 
 every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
 every_way+=' own_broken own_broken_resolve own_node own_django own_rails own_libpqxx at_most_once at_most_once_broken'
-every_way+=' at_most_once_go at_most_once_java go_atomic spring_atomic'
+every_way+=' at_most_once_go at_most_once_java go_atomic'
 if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_node at_most_once}; fi
 in_one_transaction='' with_own_commits='' marking_first='' counts=()
 for way in ${ways/#all/$every_way}; do
@@ -86,7 +85,7 @@ for way in ${ways/#all/$every_way}; do
       ;;
     node | own_node) of_service "$way" express ;;
     python) of_service python flask ;;
-    fastify | hono | django | own_django | fastapi | rails | own_rails | go_atomic | spring_atomic) of_service "$way" "${way#own_}" ;;
+    fastify | hono | django | own_django | fastapi | rails | own_rails | go_atomic) of_service "$way" "${way#own_}" ;;
     at_most_once_go | at_most_once_java) of_service "$way" "${way##*_}" ;;
     own_broken)
       choose_service express 64

@@ -14,7 +14,6 @@ CLIENTS = {
     "at_most_once_go": "Go",
     "at_most_once_java": "Java",
     "go_atomic": "Go, one transaction",
-    "spring_atomic": "Spring, one transaction",
     "node": "Express",
     "python": "Flask",
     "fastapi": "FastAPI",

@@ -6,7 +6,6 @@ GENERATED_SEEDS=17:18 runs only the handler of seed 17, and GENERATED_SEEDS=0:50
 
 import os
 import random
-import re
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -24,32 +23,10 @@ WRITES += ["apart", "apart_fails"]
 LISTENERS = ["before_commit", "after_commit", "after_rollback", "listener_reads_upload"]
 ERRORS = ["declined", "checked", "missing", "caught", "returns_400"]
 
-# The steps that a key does change: their status with a key, and their words in the limits.
-EXCEPTIONS = {
-    "other_connection": (200, "other connections cannot see your rows"),
-    "listener_reads_tenant": (200, "listeners miss their thread-local values"),
-    "tenant_at_begin": (200, "select a tenant in an earlier filter"),
-    "exception_handler_writes": (422, "`@ExceptionHandler`"),
-    "aspect_renames": (200, "is saved with a warning"),
-    "advice_renames": (500, "A change to an entity after the method"),
-    "interceptor_renames": (500, "A change to an entity after the method"),
-    "deferred_constraint": (500, "deferred constraint"),
-    "before_commit_throws": (500, "failing before-commit listener"),
-    "dry_run": (500, "`setRollbackOnly()`"),
-    "before_commit_renames": (200, "lacks a before-commit listener's changes"),
-    "forced_version": (200, "`OPTIMISTIC_FORCE_INCREMENT`"),
-    "retried": (500, "`@Retryable`"),
-    "fallback": (500, "a fallback that writes"),
-    "queued": (500, "a fallback that writes"),
-    "duplicate": (500, "After an exception"),
-}
-# No step causes these items of that list, so transaction_test.py and entities_test.py do.
-OTHER_EXCEPTIONS = [
-    "the reply to `COMMIT` is lost",
-    "A rejected form",
-    "A JSON or converted value",
-    "lazy loading succeeds",
-]
+# These steps would notice if a key moved the beginning or the end of the transaction.
+SURROUNDINGS = """other_connection listener_reads_tenant tenant_at_begin exception_handler_writes
+    aspect_renames advice_renames interceptor_renames deferred_constraint before_commit_throws
+    dry_run before_commit_renames forced_version retried fallback queued duplicate""".split()
 
 TABLES = """
     CREATE TABLE public.items (id uuid PRIMARY KEY, name text UNIQUE, version int);
@@ -95,8 +72,8 @@ def trial(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trial]:
 
 def generate(seed: int) -> list[str]:
     dice = random.Random(seed)
-    groups = [WRITES, LISTENERS, ERRORS, list(EXCEPTIONS)]
-    chosen = dice.choices(groups, weights=[12, 7, 2, 2], k=dice.randint(2, 6))
+    groups = [WRITES, LISTENERS, ERRORS, SURROUNDINGS]
+    chosen = dice.choices(groups, weights=[12, 7, 2, 5], k=dice.randint(2, 6))
     return [dice.choice(group) for group in chosen]
 
 
@@ -105,35 +82,21 @@ def run(t: Trial, steps: list[str], key: str) -> Outcome:
     t.execute(RESET)
     response = t.post(",".join(steps), "/steps", key=key, **UPLOAD)
     t.wait_until(lambda: t.post("", "/busy", key="").json() == 0, "the return of all connections")
-    body = response.json() if response.status < 500 else {}  # with a key, a 5xx may be our own
+    body = response.json()
     body.pop("timestamp", None)  # of Spring Boot's error page
     return Outcome(response.status, body, t.value(CHANGED_ROWS), response)
 
 
-def run_with_a_key(t: Trial, steps: list[str]) -> Outcome:
-    """Also checks what holds for every handler, including the exceptions."""
+def expect_only_the_retry_to_differ(t: Trial, steps: list[str]) -> None:
     key = new_key()
     first, retry = run(t, steps, key), run(t, steps, key)
     assert not first.response.is_replay
-    if first.status >= 400:
-        assert first.rows == written_apart(first.rows)
+    assert first == run(t, steps, key="")
     if first.status >= 500:
-        assert not retry.response.is_replay
+        assert (retry, retry.response.is_replay) == (first, False)
     else:
         assert retry.response.is_replay
         assert (retry.status, retry.body, retry.rows) == (first.status, first.body, [])
-    return first
-
-
-def expect_as_without_a_key(t: Trial, steps: list[str], keyed: Outcome) -> None:
-    plain = run(t, steps, key="")
-    if plain.status >= 400:  # with a key, an error also undoes what an aspect has written
-        plain.rows = written_apart(plain.rows)
-    assert keyed == plain
-
-
-def written_apart(rows: list[str]) -> list[str]:
-    return [row for row in rows if row.startswith("apart")]
 
 
 def name_of(seed: int) -> str:
@@ -142,31 +105,10 @@ def name_of(seed: int) -> str:
 
 @pytest.mark.parametrize("seed", SEEDS, ids=name_of)
 def test_key_changes_nothing(t: Trial, seed: int) -> None:
-    steps = generate(seed)
-    keyed = run_with_a_key(t, steps)
-    statuses = {EXCEPTIONS[step][0] for step in steps if step in EXCEPTIONS}
-    # An exception with the status 500 may fail the request, but must not change a success.
-    if not statuses or (statuses == {500} and keyed.status != 500):
-        expect_as_without_a_key(t, steps, keyed)
+    expect_only_the_retry_to_differ(t, generate(seed))
 
 
-@pytest.mark.parametrize("step", WRITES + LISTENERS + ERRORS)
+@pytest.mark.parametrize("step", WRITES + LISTENERS + ERRORS + SURROUNDINGS)
 def test_key_does_not_change_a_single_step(t: Trial, step: str) -> None:
     """A generated handler can end before it reaches a step, so each step also runs alone."""
-    expect_as_without_a_key(t, ["jdbc", step], run_with_a_key(t, ["jdbc", step]))
-
-
-@pytest.mark.parametrize("step", EXCEPTIONS)
-def test_exception_still_differs(t: Trial, step: str) -> None:
-    keyed = run_with_a_key(t, ["jdbc", step])
-    assert keyed.status == EXCEPTIONS[step][0]
-    assert keyed != run(t, ["jdbc", step], key="")
-
-
-def test_limits_list_the_same_exceptions() -> None:
-    limits = (ROOT / "client/docs/limits.md").read_text()
-    section = limits.partition("\n## Spring\n")[2].partition("\n## ")[0]
-    items = [" ".join(item.split()) for item in re.findall(r"^- .*(?:\n  .*)*", section, re.M)]
-    phrases = [*OTHER_EXCEPTIONS, *(phrase for _, phrase in EXCEPTIONS.values())]
-    assert [phrase for phrase in phrases if not any(phrase in item for item in items)] == []
-    assert [item for item in items if not any(phrase in item for phrase in phrases)] == []
+    expect_only_the_retry_to_differ(t, ["jdbc", step])

@@ -71,11 +71,6 @@ def serving(folder: Path, *arguments: str, **environment: str) -> Iterator[Servi
             yield Service(process, proxy, log, port)
 
 
-def forget_warnings(t: Trial) -> None:
-    """Makes AtomicService warn again about handlers that earlier scenarios have used."""
-    assert t.post("", "/forget_warnings", key="").status == 200
-
-
 def conformance_service(
     folder: Path, main: str = "ProtocolService", **environment: str
 ) -> contextlib.AbstractContextManager[Service]:

@@ -14,7 +14,6 @@ run_pytest() { python3 -m pytest "$@"; }
 
 "$apps/java/build.sh" "$work/java"
 "$apps/java/boot/build.sh" "$work/java"
-javac -J-XX:TieredStopAtLevel=1 -proc:none -d "$work/java/boot" -cp "$work/java/boot/*" "$here/WarningMemory.java"
 start_protocol_server test "${INSTALLATION:-extension}"
 hand_over_to_pytest
 test_that 'java: google-java-format' finds_nothing "$here/format.sh"

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 from client import Response
-from java_services import BUILD, JAVA, JAVAC, ROOT, Service, forget_warnings, serving
+from java_services import BUILD, JAVA, JAVAC, ROOT, Service, serving
 from proxy import LOSE_REPLY
 from script import KILL_AT_COMMIT, KILL_SESSION, ORDER, Action
-from script import action, at_commit, failure, insert, notice, script, write
+from script import action, at_commit, failure, in_attempts, insert, notice, script, sql, write
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 
 CLASSES = f"{BUILD}/boot:{BUILD}/boot/*"
@@ -34,7 +34,6 @@ def trial(service: Service) -> Iterator[Trial]:
     with service.trial() as t:
         t.execute("CREATE TABLE public.items (id uuid PRIMARY KEY, name text UNIQUE, version int)")
         t.execute("GRANT ALL ON items TO service")
-        forget_warnings(t)
         yield t
         t.execute("DROP TABLE items")
 
@@ -52,8 +51,14 @@ def take_items(t: Trial) -> list[str]:
     return list(t.value(query))
 
 
-def count_in_log(t: Trial, text: str) -> int:
-    return sum(text in line for line in t.log_lines())
+def expect_unknown_outcome(t: Trial) -> None:
+    """The operator has to learn of the case before any retry."""
+    assert t.value("SELECT true FROM idempotency_unknown_outcomes() WHERE key = %s", t.key)
+    assert count_unknown_outcomes_in_log(t) == 1
+
+
+def count_unknown_outcomes_in_log(t: Trial) -> int:
+    return sum("unknown outcome" in line and t.key in line for line in t.log_lines())
 
 
 def test_round_trips(service: Service, t: Trial) -> None:
@@ -66,8 +71,8 @@ def test_round_trips(service: Service, t: Trial) -> None:
 
     keys = [new_key() for _ in range(20)]
     assert min(round_trips("") for _ in keys) == 3
-    assert min(map(round_trips, keys)) == 4
-    assert min(map(round_trips, keys)) == 2  # replays
+    assert min(map(round_trips, keys)) == 5
+    assert min(map(round_trips, keys)) == 1  # replays
 
 
 @pytest.mark.parametrize(
@@ -77,6 +82,8 @@ def test_round_trips(service: Service, t: Trial) -> None:
         ("renamed", 200, ["renamed"]),
         ("listeners", 200, ["after", "before", "order"]),
         ("redirect", 302, ["order"]),
+        ("apart", 200, ["apart", "order"]),
+        ("dry_run", 200, []),
         ("refused", 400, []),
         ("missing", 404, []),
         ("duplicate", 409, []),
@@ -95,36 +102,34 @@ def test_key_changes_nothing(t: Trial, trap: str, status: int, items: list[str])
     assert (retry.status, retry.is_replay, take_items(t)) == (status, status < 500, [])
 
 
-@pytest.mark.parametrize("trap", ["dry_run", "callable", "long", "outer", "retried"])
-def test_success_that_cannot_commit_gets_500(t: Trial, trap: str) -> None:
-    expect_fresh(post(t, trap), 500)
-    assert (take_items(t), t.stored("state")) == ([], None)
+def test_exception_handler_can_call_another_handler(t: Trial) -> None:
+    first = post(t, "retried")
+    expect_fresh(first, 200)
+    expect_replay(post(t, "retried"), first)
+    assert take_items(t) == ["order"]
 
 
-@pytest.mark.parametrize("statement", ["throw", failure("23505")])
+@pytest.mark.parametrize("trap", ["callable", "long"])
+def test_response_that_cannot_be_held_keeps_its_row(t: Trial, trap: str) -> None:
+    expect_fresh(post(t, trap), 200)
+    expect_problem(t.start("", f"/trap/{trap}").final_response(), 409, "response_not_kept")
+    assert take_items(t) == ["order"]
+
+
+@pytest.mark.parametrize("statement", ["throw", failure("23505"), failure("40P01")])
 @pytest.mark.parametrize("how", ["fallback_jdbc", "fallback_jpa", "fallback_event", "handler_jpa"])
-def test_success_is_not_sent_without_a_fallbacks_row(t: Trial, how: str, statement: str) -> None:
-    assert surrounded(t, how, statement, key="").status < 300
-    assert take_items(t) == ["queued"]
-    expect_fresh(surrounded(t, how, statement), 500)
-    assert (take_items(t), t.stored("state")) == ([], None)
-
-
-@pytest.mark.parametrize("statement", ["throw", failure("23505")])
-@pytest.mark.parametrize(("how", "status"), [("fallback", 200), ("handler", 202), ("report", 200)])
-def test_other_response_to_an_exception_is_sent_but_not_stored(
-    t: Trial, how: str, status: int, statement: str
-) -> None:
-    for _ in range(2):
-        expect_fresh(surrounded(t, how, statement), status)
+def test_fallback_writes_once(t: Trial, how: str, statement: str) -> None:
+    for key in "", t.key:
+        first = surrounded(t, how, statement, key)
+        assert (first.status < 300, take_items(t)) == (True, ["queued"])
+    expect_replay(surrounded(t, how), first)
     assert take_items(t) == []
 
 
-@pytest.mark.parametrize(("how", "status"), [("report_jdbc", 200), ("redirect_jdbc", 303)])
-def test_success_after_an_exception_is_logged_once(t: Trial, how: str, status: int) -> None:
-    for _ in range(2):
-        expect_fresh(surrounded(t, how, "throw"), status)
-    assert count_in_log(t, f"{how} sends a success after its handler has thrown") == 1
+def test_200_that_reports_a_deadlock_is_not_stored(t: Trial) -> None:
+    expect_fresh(surrounded(t, "report", failure("40P01")), 200)
+    expect_fresh(surrounded(t, "report"), 200)
+    assert take_items(t) == ["order"]
 
 
 def test_retry_inside_the_transaction_is_no_success(t: Trial) -> None:
@@ -133,53 +138,19 @@ def test_retry_inside_the_transaction_is_no_success(t: Trial) -> None:
         assert take_items(t) == []
 
 
-def test_change_for_the_response_is_not_saved(t: Trial) -> None:
-    expect_fresh(surrounded(t, "mask", key=""), 200)
-    assert take_items(t) == ["order"]
-    expect_problem(surrounded(t, "mask"), 500, "internal_error")
-    assert take_items(t) == []
-    assert count_in_log(t, "An entity was changed after the handler had returned")
-
-
 @pytest.mark.parametrize(
-    ("how", "items", "warnings"),
+    ("how", "items"),
     [
-        ("plain", ["order"], 0),
-        ("inner", ["changed"], 1),
-        ("inner_query", ["flushed"], 1),
-        ("audit", ["audit", "order"], 1),
+        ("mask", ["order"]),
+        ("inner", ["changed"]),
+        ("inner_query", ["flushed"]),
+        ("audit", ["audit", "order"]),
     ],
 )
-def test_late_change_that_may_be_intended_is_saved(
-    t: Trial, how: str, items: list[str], warnings: int
-) -> None:
+def test_late_change_is_saved_as_without_a_key(t: Trial, how: str, items: list[str]) -> None:
     for key in "", t.key:
         expect_fresh(surrounded(t, how, key=key), 200)
         assert take_items(t) == items
-    assert count_in_log(t, f"{how} may change entities after its handler has returned") == warnings
-
-
-def test_entity_that_is_dirty_once_loaded_does_not_fail_the_request(t: Trial) -> None:
-    expect_fresh(surrounded(t, "lazy"), 200)
-
-
-@pytest.mark.parametrize(("how", "statement"), [("odd", "SELECT"), ("fallback_odd", "throw")])
-def test_value_without_equals_is_no_change(t: Trial, how: str, statement: str) -> None:
-    t.execute("INSERT INTO items VALUES (gen_random_uuid(), 'old', 0)")
-    expect_fresh(surrounded(t, how, statement), 200)
-
-
-def test_late_change_inside_a_value_without_equals_is_logged(t: Trial) -> None:
-    t.execute("INSERT INTO items VALUES (gen_random_uuid(), 'old', 0)")
-    expect_fresh(t.post("", "/odd_mask"), 200)
-    assert take_items(t) == ["***"]
-    assert count_in_log(t, "odd_mask may change entities after its handler has returned") == 1
-
-
-def test_getter_that_creates_an_empty_collection_is_no_change(t: Trial) -> None:
-    expect_fresh(t.post("", "/cart"), 200)
-    assert take_items(t) == ["cart"]
-    assert count_in_log(t, "cart may change entities") == 0
 
 
 def test_dry_run_by_an_aspect_is_no_retry(t: Trial) -> None:
@@ -187,22 +158,16 @@ def test_dry_run_by_an_aspect_is_no_retry(t: Trial) -> None:
     assert take_items(t) == []
 
 
-def test_retry_around_a_handler_is_logged(service: Service) -> None:
-    [warning] = re.findall(".*is retried after an exception.*", service.log.read_text())
-    assert "Surroundings.surrounded" in warning
-
-
 @pytest.mark.parametrize("trap", ["closed", "closed_as_conflict"])
 def test_statement_on_a_closed_connection_gets_503(t: Trial, trap: str) -> None:
     expect_problem(post(t, trap), 503, "service_unavailable")
 
 
-@pytest.mark.parametrize(("how", "status"), [("changed", 409), ("flushed", 409), ("forced", 503)])
-def test_failed_optimistic_lock_lets_the_retry_run(t: Trial, how: str, status: int) -> None:
+@pytest.mark.parametrize("how", ["changed", "flushed", "forced"])
+def test_failed_optimistic_lock_lets_the_retry_run(t: Trial, how: str) -> None:
     t.execute("INSERT INTO items VALUES (gen_random_uuid(), 'order', 0)")
-    expect_fresh(t.post("", f"/contended/{how}"), status)
+    expect_fresh(t.post("", f"/contended/{how}"), 409)
     expect_fresh(t.post("", f"/contended/{how}"), 200)
-    assert count_in_log(t, "did not reply to COMMIT") == 0
 
 
 def test_listener_can_read_an_upload_after_the_commit(t: Trial) -> None:
@@ -212,21 +177,18 @@ def test_listener_can_read_an_upload_after_the_commit(t: Trial) -> None:
     assert take_items(t) == ["hi"]
 
 
-def test_only_advice_outside_the_transaction_is_logged(service: Service) -> None:
-    [warning] = re.findall(".*runs outside of the transaction.*", service.log.read_text())
-    assert "Surroundings.surrounded" in warning and "pg_advisory_xact_lock" in warning
-
-
-def test_success_is_replayed_after_an_outer_commit(t: Trial) -> None:
-    first = t.post("", "/outer/gift")
+@pytest.mark.parametrize("route", ["/outer", "/outer/annotated"])
+def test_success_is_replayed_after_an_outer_commit(t: Trial, route: str) -> None:
+    first = t.post("", f"{route}/gift")
     expect_fresh(first, 200)
-    expect_replay(t.post("", "/outer/gift"), first)
+    expect_replay(t.post("", f"{route}/gift"), first)
     assert take_items(t) == ["gift", "order"]
 
 
-def test_success_is_not_replayed_after_an_outer_rollback(t: Trial) -> None:
-    t.post("", "/outer/order")
-    expect_problem(t.post("", "/outer/order"), 409, "outcome_unknown")
+@pytest.mark.parametrize("route", ["/outer", "/outer/annotated"])
+def test_success_is_not_replayed_after_an_outer_rollback(t: Trial, route: str) -> None:
+    t.post("", f"{route}/order")
+    expect_problem(t.post("", f"{route}/order"), 409, "outcome_unknown")
     assert take_items(t) == []
 
 
@@ -236,7 +198,7 @@ def test_response_has_the_new_version(t: Trial) -> None:
 
 def test_redirect_waits_for_a_deferred_constraint(t: Trial) -> None:
     response = post(t, "redirect", at_commit(failure("23505"))["text"])
-    expect_problem(response, 500, "internal_error")
+    expect_fresh(response, 409)
     assert (response.header("Location"), take_items(t)) == (None, [])
 
 
@@ -249,29 +211,48 @@ def test_handler_can_declare_the_isolation_level(t: Trial) -> None:
     assert t.post("", "/serializable").body == b"serializable"
 
 
-def test_work_outside_the_transaction_is_logged_once(t: Trial) -> None:
-    for _ in range(2):
-        expect_fresh(post(t, "apart", key=new_key()), 200)
-        assert take_items(t) == ["apart", "order"]
-    assert count_in_log(t, "works outside of its transaction") == 1
-
-
-def test_failure_after_the_commit_keeps_the_success(t: Trial) -> None:
-    expect_fresh(post(t, "failing_callback"), 200)
+@pytest.mark.parametrize("trap", ["failing_callback", "unwritable"])
+def test_failure_after_the_commit_is_an_unknown_outcome(t: Trial, trap: str) -> None:
+    expect_fresh(post(t, trap), 500)
+    expect_unknown_outcome(t)
+    expect_problem(post(t, trap), 409, "outcome_unknown")
     assert take_items(t) == ["order"]
-    assert count_in_log(t, "A callback after the commit has failed") == 1
 
 
-def test_lost_reply_to_commit_keeps_the_success(t: Trial) -> None:
-    first = post(t, "listeners", notice(LOSE_REPLY))
-    expect_fresh(first, 200)
-    expect_replay(post(t, "listeners"), first)
-    assert take_items(t) == ["before", "order"]
-    assert count_in_log(t, "after-commit callbacks have not run") == 1
+def test_lost_reply_to_commit_is_an_unknown_outcome(t: Trial) -> None:
+    expect_problem(post(t, "none", notice(LOSE_REPLY)), 503, "service_unavailable")
+    expect_unknown_outcome(t)
+    expect_problem(post(t, "none"), 409, "outcome_unknown")
+    assert take_items(t) == ["order"]
+
+
+def test_report_of_a_lost_reply_to_commit_is_not_stored(t: Trial) -> None:
+    """The fallback's 200 would hide that the order has committed."""
+    expect_fresh(surrounded(t, "fallback", notice(LOSE_REPLY)), 200)
+    expect_unknown_outcome(t)
+    assert take_items(t) == ["order"]
+
+
+@pytest.mark.parametrize("setting", ["TRANSACTION READ ONLY", "LOCAL ROLE conformance_visitor"])
+def test_transaction_that_cannot_mark_commits_once(t: Trial, setting: str) -> None:
+    with t.trigger_on_key("mark", "SELECT 1 / (current_setting('role') = 'none')::integer"):
+        first = t.post(script(write(), sql(f"SET {setting}")))
+    expect_fresh(first)
+    expect_replay(t.post(), first)
+    t.expect_effects("order")
+
+
+def test_conflict_at_the_mark_is_handled_like_any_conflict(t: Trial) -> None:
+    """PostgreSQL tells a SERIALIZABLE transaction of a conflict at any statement."""
+    with t.trigger_on_key("mark", in_attempts(1, failure("40001"))):
+        expect_fresh(post(t, "none"), 409)
+    expect_fresh(post(t, "none"), 200)
+    assert take_items(t) == ["order"]
 
 
 def test_lost_commit_lets_the_retry_run(t: Trial) -> None:
     expect_problem(post(t, "none", KILL_AT_COMMIT), 503, "service_unavailable")
+    assert count_unknown_outcomes_in_log(t) == 0
     expect_fresh(post(t, "none"), 200)
     assert take_items(t) == ["order"]
 
@@ -289,13 +270,18 @@ def test_final_error_on_a_lost_connection_gets_503(t: Trial, loss: Action) -> No
     t.expect_effects("order")
 
 
-def test_lost_connection_of_tomcats_pool_gets_503(tmp_path: Path) -> None:
+def test_lost_connections_of_tomcats_pool(tmp_path: Path) -> None:
     arguments = "-cp", CLASSES, "atomic.AtomicService", "--spring.profiles.active=tomcat_pool"
     with serving(tmp_path, *arguments) as service, service.trial() as t:
         losing = script(write(), action("catch", KILL_SESSION), status=409)
         expect_problem(t.post(losing), 503, "service_unavailable")
         expect_fresh(t.post(script(write())))
         t.expect_effects("order")
+
+        t.key = new_key()
+        losing = script(write(), sql(notice(LOSE_REPLY)))
+        expect_problem(t.post(losing), 503, "service_unavailable")
+        expect_unknown_outcome(t)
 
 
 def output_of(program: str, folder: Path) -> str:

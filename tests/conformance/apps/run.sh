@@ -62,6 +62,14 @@ survives_a_killed_process() {
   [ "$(order /plain "$key" 'SELECT 1')" = 201 ] && has_one_effect
 }
 
+retry_takes_over_from_a_killed_process() {
+  kill_during_an_order /plain || return 1
+  sql test "SELECT pg_terminate_backend(pid) FROM $sleepers" || return 1
+  order /plain "$key" 'SELECT 1' && grep request_in_progress "$work/body" || return 1
+  sql test "UPDATE idempotency_keys SET created_at = now() - interval '1 hour' WHERE key = '$key'"
+  [ "$(order /plain "$key" 'SELECT 1')" = 201 ] && has_one_effect
+}
+
 refuses_the_retry_after_a_killed_process() {
   kill_during_an_order /own || return 1
   sql test "SELECT pg_terminate_backend(pid) FROM $sleepers" || return 1
@@ -79,8 +87,11 @@ test_middleware() { # SERVICE LANGUAGE
 # These need the log, the process or the pooler of a service that has run its rules.
 test_what_no_client_sees() { # SERVICE
   case $1 in go | go_pq | java | java_jetty) test_middleware "$1" "$(language_of "$1")" && return ;; esac
-  [ "$1" = spring_atomic ] || # which does not see the handler's statements
-    test_that "$1: a handler without a statement gets a warning" grep 'ran no statement' "$work/server"
+  if [ "$1" = spring_atomic ]; then
+    test_that "$1: a killed process" retry_takes_over_from_a_killed_process
+    return
+  fi
+  test_that "$1: a handler without a statement gets a warning" grep 'ran no statement' "$work/server"
   test_that "$1: a killed process" survives_a_killed_process
   if [ -n "${POOLER:-}" ] && [ "$(language_of "$1")" = node ]; then
     test_that "$1: nothing is prepared behind the pooler" ends_with 0 '^ *0$' psql --no-psqlrc --tuples-only \

@@ -22,6 +22,7 @@ Connection = psycopg.Connection[tuple[Any, ...]]
 POOL_SIZE = 4
 GATE_LOCK = 4711  # as in setup.sql
 DAY = 86400
+STATUS_UNMARKED = 100
 # A handler that loses its connection after an attempt of this length does not run again.
 LONG_ATTEMPT_SECONDS = 1
 TRIES_ON_A_SLOW_MACHINE = 10
@@ -217,8 +218,9 @@ class Trial:
         expect(self.attempts(), count, "attempts")
 
     def expect_nothing_committed(self) -> None:
+        """A claim without a mark does not count, because a retry can take it over."""
         self.expect_effects()
-        expect(self.stored("response_status"), None, "stored status")
+        expect(self.stored(f"nullif(response_status, {STATUS_UNMARKED})"), None, "stored status")
 
     def expect_proxy(self, route: str = "/plain") -> None:
         """Without the proxy, a test that relies on the forbidden word would always pass."""

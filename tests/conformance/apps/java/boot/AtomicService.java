@@ -46,7 +46,9 @@ class AtomicService {
     return new Options()
         .principal(request -> request.getHeader("User"))
         .tenant(request -> request.getHeader("Tenant"))
-        .temporaryStatuses(request -> request.getRequestURI().equals("/listed"), 410, 423, 503)
+        .temporaryStatuses(
+            request -> request.getRequestURI().matches("/listed|/own"), 410, 423, 503)
+        .temporaryStatuses(request -> request.getRequestURI().equals("/any/own"), 500)
         .onEvent(event ->
             System.err.println(
                 "conformance event: %s %s %s"
@@ -59,7 +61,18 @@ class AtomicService {
     pool.getHikariConfigMXBean().setPassword(password);
   }
 
-  @RequestMapping({"/plain", "/required", "/secret", "/ttl", "/listed", "/any/plain"})
+  /** The annotation marks as own commits do, so it serves the routes of both modes. */
+  @RequestMapping({
+    "/own",
+    "/own_secret",
+    "/any/own",
+    "/plain",
+    "/required",
+    "/secret",
+    "/ttl",
+    "/listed",
+    "/any/plain"
+  })
   @IdempotentTransaction
   void inOneTransaction(HttpServletRequest request, HttpServletResponse response)
       throws IOException, InterruptedException {
@@ -96,6 +109,14 @@ class AtomicService {
         case "key" -> results.put(DerivedKey.of(request, text).toString());
         case "take" -> results.put(new JSONObject(new JSONTokener(request.getReader())).get(text));
         case "commit" -> perform(action, request, results); // a service would join the transaction
+        case "mark" -> {} // every commit marks
+        case "ignore" -> {
+          try {
+            perform(action, request, results);
+          } catch (RuntimeException error) {
+            System.err.println("the handler goes on after " + error);
+          }
+        }
         case "rollback" -> {
           execute("SAVEPOINT undone");
           perform(action, request, results);

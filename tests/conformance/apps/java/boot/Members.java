@@ -12,8 +12,6 @@ import org.hibernate.Session;
 import org.hibernate.annotations.JdbcTypeCode;
 import org.hibernate.type.SqlTypes;
 import org.springframework.beans.factory.annotation.Autowired;
-import org.springframework.beans.factory.annotation.Qualifier;
-import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.ApplicationEventPublisher;
 import org.springframework.context.annotation.*;
@@ -26,11 +24,8 @@ import org.springframework.validation.*;
 import org.springframework.validation.annotation.Validated;
 import org.springframework.web.bind.WebDataBinder;
 import org.springframework.web.bind.annotation.*;
-import org.springframework.web.servlet.HandlerExceptionResolver;
 import org.springframework.web.servlet.HandlerInterceptor;
 import org.springframework.web.servlet.config.annotation.*;
-import org.springframework.web.servlet.handler.HandlerExceptionResolverComposite;
-import org.springframework.web.servlet.mvc.method.annotation.ExceptionHandlerExceptionResolver;
 import pgidempotency.spring.IdempotentTransaction;
 
 /**
@@ -50,9 +45,6 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
 
     @JdbcTypeCode(SqlTypes.JSON)
     WithoutEquals home;
-
-    @JdbcTypeCode(SqlTypes.JSON)
-    WithEquals office;
 
     @ElementCollection
     @CollectionTable(name = "member_tags", joinColumns = @JoinColumn(name = "member"))
@@ -82,8 +74,6 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
     public String city = "Oslo";
   }
 
-  record WithEquals(String city) {}
-
   record PlainForm(String name) {}
 
   /** Jackson calls the getter while it writes the response, so after the handler. */
@@ -97,15 +87,6 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
   @Bean
   static FilterRegistrationBean<Filter> viewFilter() {
     return Traps.registration(new OpenEntityManagerInViewFilter(), 9, "/filter/*");
-  }
-
-  /** Spring's own resolver is no bean, so applications find it by its position. */
-  @Bean
-  static ApplicationRunner configureResolver(
-      @Qualifier("handlerExceptionResolver") HandlerExceptionResolver all) {
-    var first = ((HandlerExceptionResolverComposite) all).getExceptionResolvers().get(0);
-    var springs = (ExceptionHandlerExceptionResolver) first;
-    return arguments -> springs.setPreventResponseCaching(false);
   }
 
   /** A response can arrive before its request has ended, so a later request waits for that end. */
@@ -223,12 +204,6 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
   static class OuterAspect {
     @Autowired Steps steps;
 
-    /** The application does not start if this matches a final class of ours. */
-    @Around("within(@org.springframework.web.bind.annotation.ControllerAdvice pgidempotency..*)")
-    Object surroundAdvice(ProceedingJoinPoint call) throws Throwable {
-      return call.proceed();
-    }
-
     @Around("execution(* atomic.Members.Handlers.run(..))")
     Object surround(ProceedingJoinPoint call) throws Throwable {
       try {
@@ -317,35 +292,21 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
     @Autowired Traps.Items items;
     @Autowired ApplicationEventPublisher events;
 
-    @PostMapping("/plain_form/*")
-    @IdempotentTransaction
-    void plainForm(@ModelAttribute("form") PlainForm form, BindingResult result) {
-      steps.validate(form.name(), result);
-      if (!result.hasErrors()) {
-        steps.rename(form.name());
-      }
-    }
-
     @PostMapping("/run/{step}")
     @IdempotentTransaction
     LateValue run(@PathVariable("step") String step) {
       Member member = steps.load();
-      String tenant = TENANT.get();
       switch (step) {
-        case "assigned_default", "returned_default" -> member.name = null;
+        case "assigned_default" -> member.name = null;
         case "json_without_equals" -> member.home = new WithoutEquals();
-        case "json_with_equals" -> member.office = new WithEquals("Oslo");
         case "tenant_in_thread" -> beforeCommit(() -> items.add(TENANT.get()));
-        case "tenant_in_event" -> beforeCommit(() -> items.add(tenant));
         case "fallback" -> throw new UnsupportedOperationException("planned");
         default -> {}
       }
       return () ->
           switch (step) {
             case "assigned_default" -> member.getName();
-            case "returned_default" -> Objects.requireNonNullElse(member.name, "anonymous");
             case "masked_entity" -> mask(member);
-            case "masked_copy" -> mask(copyOf(member));
             case "lazy" -> member.tags.size();
             default -> member.version;
           };
@@ -353,12 +314,6 @@ class Members implements WebMvcConfigurer, HandlerInterceptor {
 
     private void beforeCommit(Runnable work) {
       events.publishEvent(new Traps.BeforeCommit(work));
-    }
-
-    private static Member copyOf(Member member) {
-      var copy = new Member();
-      copy.name = member.name;
-      return copy;
     }
 
     private static String mask(Member member) {

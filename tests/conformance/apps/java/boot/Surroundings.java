@@ -6,8 +6,6 @@ import atomic.Traps.Items;
 import jakarta.persistence.*;
 import jakarta.servlet.http.HttpServletRequest;
 import java.io.IOException;
-import java.lang.annotation.Retention;
-import java.lang.annotation.RetentionPolicy;
 import java.nio.charset.StandardCharsets;
 import java.util.*;
 import java.util.concurrent.CompletableFuture;
@@ -15,7 +13,6 @@ import org.aopalliance.intercept.*;
 import org.aspectj.lang.ProceedingJoinPoint;
 import org.aspectj.lang.annotation.Around;
 import org.aspectj.lang.annotation.Aspect;
-import org.hibernate.Hibernate;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.support.NameMatchMethodPointcutAdvisor;
 import org.springframework.beans.factory.annotation.Autowired;
@@ -45,57 +42,7 @@ class Surroundings {
 
   record Queued() {}
 
-  /** Hibernate calls it dirty as soon as it is loaded, because Name lacks equals(). */
-  @Entity(name = "odd_items")
-  @Table(name = "items")
-  static class OddItem {
-    @Id UUID id;
-
-    @Convert(converter = ToName.class)
-    Name name;
-  }
-
-  /** Its getter changes a field while the response is written, but no row. */
-  @Entity(name = "carts")
-  @Table(name = "items")
-  static class Cart {
-    @Id @GeneratedValue UUID id;
-    String name = "cart";
-    @OneToMany List<Item> lines;
-
-    public List<Item> getLines() {
-      if (lines == null) {
-        lines = new ArrayList<>();
-      }
-      return lines;
-    }
-  }
-
-  static class Name {
-    String text;
-
-    Name(String text) {
-      this.text = text;
-    }
-  }
-
-  static class ToName implements AttributeConverter<Name, String> {
-    @Override
-    public String convertToDatabaseColumn(Name value) {
-      return value.text;
-    }
-
-    @Override
-    public Name convertToEntityAttribute(String column) {
-      return new Name(column);
-    }
-  }
-
   record Uploaded(MultipartFile file) {}
-
-  /** Stands for the annotation of that name, which Spring Boot 3.5 lacks. */
-  @Retention(RetentionPolicy.RUNTIME)
-  @interface Retryable {}
 
   @PersistenceContext EntityManager entities;
   @Autowired Items items;
@@ -166,13 +113,6 @@ class Surroundings {
         order.item().name = "*****";
       } else if (body instanceof Order order && order.how().equals("audit")) {
         transactions.executeWithoutResult(status -> items.add("audit"));
-      } else if (body instanceof Order order && order.how().equals("lazy")) {
-        var loaded = (Item) Hibernate.unproxy(order.item());
-        loaded.name = "as by @PostLoad";
-        return loaded;
-      } else if (body instanceof OddItem odd) {
-        odd.name.text = "***";
-        return List.of(odd.name.text);
       }
       return body;
     }
@@ -180,21 +120,12 @@ class Surroundings {
 
   @PostMapping("/around/{how}")
   @IdempotentTransaction
-  @Retryable
   Object surrounded(@PathVariable("how") String how, @RequestHeader("Statement") String statement) {
     Item item = items.add(how.equals("again") ? how : "order");
     if (statement.equals("throw")) { // unlike an SQL error, this leaves the connection usable
       throw new DuplicateKeyException("planned");
     }
     jdbc.execute(statement);
-    if (how.equals("odd")) {
-      loadOddItems();
-    }
-    if (how.equals("lazy")) {
-      entities.flush();
-      entities.clear();
-      return new Order(how, entities.getReference(Item.class, item.id));
-    }
     return new Order(how, item);
   }
 
@@ -202,7 +133,7 @@ class Surroundings {
     String how = (String) call.getArguments()[0];
     try {
       return call.proceed();
-    } catch (DuplicateKeyException error) {
+    } catch (RuntimeException error) {
       if (!how.startsWith("fallback")) {
         throw error;
       }
@@ -210,7 +141,7 @@ class Surroundings {
     }
   }
 
-  @ExceptionHandler(DuplicateKeyException.class)
+  @ExceptionHandler({DuplicateKeyException.class, PessimisticLockingFailureException.class})
   ResponseEntity<String> handle(HttpServletRequest request) {
     String path = request.getRequestURI();
     if (path.contains("redirect")) {
@@ -226,8 +157,6 @@ class Surroundings {
       transactions.executeWithoutResult(status -> items.add("queued"));
     } else if (how.endsWith("_event")) {
       transactions.executeWithoutResult(status -> events.publishEvent(new Queued()));
-    } else if (how.endsWith("_odd")) {
-      loadOddItems();
     }
     return "queued";
   }
@@ -235,24 +164,6 @@ class Surroundings {
   @TransactionalEventListener(phase = TransactionPhase.BEFORE_COMMIT)
   void onQueued(Queued event) {
     queue("listener_jdbc");
-  }
-
-  private void loadOddItems() {
-    entities.createQuery("FROM odd_items", OddItem.class).getResultList();
-  }
-
-  @PostMapping("/odd_mask")
-  @IdempotentTransaction
-  OddItem oddMask() {
-    return entities.createQuery("FROM odd_items", OddItem.class).getSingleResult();
-  }
-
-  @PostMapping("/cart")
-  @IdempotentTransaction
-  Cart cart() {
-    var cart = new Cart();
-    entities.persist(cart);
-    return cart;
   }
 
   /** Another user changes the item meanwhile, unless that has happened before. */

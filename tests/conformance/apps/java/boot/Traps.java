@@ -82,20 +82,6 @@ class Traps {
   @Autowired ApplicationEventPublisher events;
 
   @Bean
-  static FilterRegistrationBean<Filter> earlierFilter(PlatformTransactionManager manager) {
-    Filter filter =
-        (request, response, chain) -> {
-          var transaction = manager.getTransaction(null);
-          try {
-            chain.doFilter(request, response);
-          } finally {
-            manager.rollback(transaction);
-          }
-        };
-    return registration(filter, 9, "/trap/outer");
-  }
-
-  @Bean
   static FilterRegistrationBean<Filter> committingFilter(PlatformTransactionManager manager) {
     Filter filter =
         (request, response, chain) -> {
@@ -138,6 +124,12 @@ class Traps {
   @IdempotentTransaction
   void retried() {
     throw new UnsupportedOperationException("planned");
+  }
+
+  @PostMapping("/outer/annotated/{second}")
+  @IdempotentTransaction
+  Object annotatedInOuterTransaction(@PathVariable("second") String second) {
+    return List.of(items.add("order"), items.add(second));
   }
 
   @PostMapping("/serializable")
@@ -188,6 +180,7 @@ class Traps {
       case "refused" -> ResponseEntity.badRequest().body("refused");
       case "redirect" -> new RedirectView("/done");
       case "callable" -> (Callable<String>) () -> "later";
+      case "unwritable" -> new Unwritable();
       case "long" -> new byte[9 << 20];
       default -> item;
     };
@@ -204,6 +197,13 @@ class Traps {
       work.run();
     } catch (RuntimeException error) {
       System.err.println("the handler goes on after " + error);
+    }
+  }
+
+  /** Jackson calls the getter after the commit. */
+  static final class Unwritable {
+    public String getName() {
+      throw new IllegalStateException("planned");
     }
   }
 

@@ -22,7 +22,7 @@ import pgidempotency.internal.Framework.NameSource;
  * <p>The filter marks the key as used before the handler runs, so it need not see the handler's
  * writes, and covers emails and jobs too. The price is that after a 5xx, an exception or a crash,
  * retries get a 409 {@code outcome_unknown}, even if nothing was written. In Spring Boot, a handler
- * with {@code @IdempotentTransaction} avoids that, because its key commits with its rows.
+ * with {@code @IdempotentTransaction} avoids that, because its mark commits with its rows.
  *
  * <p>Spring Boot registers the filter by itself. Elsewhere, put it after authentication:
  *
@@ -44,20 +44,18 @@ import pgidempotency.internal.Framework.NameSource;
  * <p><b>Responses.</b> An asynchronous response, a response above 8 MiB, and a stream that keeps
  * flushing for two seconds are sent but not stored, so retries get a 409 {@code response_not_kept}.
  * A replay lacks the language of {@code setLocale()}, and the validation errors on Spring Boot's
- * error page. {@code encodeURL()} adds no session id. Jetty sends a redirect before it is stored,
- * except in one-transaction mode, whose limits are documented on {@code IdempotentTransaction}.
+ * error page. {@code encodeURL()} adds no session id. Jetty sends a redirect before it is stored.
  *
  * <p>PostgreSQL reorders the fields of a JSON response, which breaks .NET's polymorphic types. To
  * keep the bytes, run {@code SELECT idempotency.idempotency_configure('jsonb_limit', '1')}.
  *
- * <p><b>Crashes and failovers.</b> After a crash in at-most-once mode, retries first get a 409
- * {@code request_in_progress}, for five minutes by default. If an old primary stops responding or
- * becomes read-only, the filter repeats its statement on another connection. It waits for the
- * driver's {@code socketTimeout}, or a minute if there is none, plus {@code wait_timeout} when it
- * claims a key. That minute does not apply to statements that commit, which may be waiting for a
- * synchronous standby. So set a timeout in the JDBC URL that your slowest query can meet. That
- * timeout covers only reading, so sending more than the socket's buffer holds can block until TCP
- * gives up.
+ * <p><b>Crashes and failovers.</b> After a crash, retries first get a 409 {@code
+ * request_in_progress}, for five minutes by default. If an old primary stops responding or becomes
+ * read-only, the filter repeats its statement on another connection. It waits for the driver's
+ * {@code socketTimeout}, or a minute if there is none, plus {@code wait_timeout} when it claims a
+ * key. That minute does not apply to statements that commit, which may be waiting for a synchronous
+ * standby. So set a timeout in the JDBC URL that your slowest query can meet. That timeout covers
+ * only reading, so sending more than the socket's buffer holds can block until TCP gives up.
  */
 public final class AtMostOnceFilter implements Filter, AutoCloseable {
   private static final Set<String> SAFE_METHODS = Set.of("GET", "HEAD", "OPTIONS", "TRACE");
@@ -103,8 +101,7 @@ public final class AtMostOnceFilter implements Filter, AutoCloseable {
     var events = new Events(options.onEvent, log, action, sender.get());
     var attempt = new Attempt(store, background, WAITING, events);
     var exchange =
-        new Exchange(
-            options, framework, events, store, attempt, request, (HttpServletResponse) out);
+        new Exchange(options, framework, events, attempt, request, (HttpServletResponse) out);
     request.setAttribute(IS_PROTECTED, true);
     running.enter();
     try {

@@ -3,14 +3,16 @@ package pgidempotency;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.locks.LockSupport;
 import pgidempotency.Event.Kind;
 
 /** One request's hold on its key, from the claim to the close, through failures of PostgreSQL. */
 final class Attempt {
-  static final int TRIES = 4;
+  private static final int TRIES = 4;
   private static final Duration PAUSE_WHILE_WAITING = Duration.ofMillis(100);
+  private static final Map<String, Object> FREE_KEY = Map.of("status", 503, "temporary", true);
 
   private final Store store;
   private final Background background;
@@ -19,6 +21,7 @@ final class Attempt {
   private final Map<String, Object> request = new HashMap<>(); // for idempotency_open
   private Waiting.Key ownKey;
   private Reply.Claim claim;
+  private TransactionMark mark; // null if the claim has marked the key
   private boolean mayHoldKey; // without a handler that will close it
   private boolean closesLate; // the response has not waited for the close
 
@@ -29,13 +32,13 @@ final class Attempt {
     this.events = events;
   }
 
-  /** Claims and marks the key, and says "run". Any other reply is the response to the request. */
-  Reply claim(Opening opening) {
+  /** Claims the key, and says "run". Any other reply is the response to the request. */
+  Reply claim(Opening opening, boolean marksFirst) {
     ownKey = opening.waitingKey();
     request.putAll(opening.members());
     // Each open has the same attempt, so it takes back a claim whose reply was lost.
     request.put("attempt", UUID.randomUUID().toString());
-    request.put("mark_first", true);
+    request.put("mark_first", marksFirst);
     try {
       Reply reply = openAndWait();
       if (!reply.says("run")) {
@@ -44,6 +47,7 @@ final class Attempt {
         return reply;
       }
       mayHoldKey = false;
+      mark = marksFirst ? null : new TransactionMark(store, claim);
       waiting.started(ownKey, this);
       events.report(Kind.STARTED, 0, "");
       return reply;
@@ -56,6 +60,15 @@ final class Attempt {
         background.keepTrying(this::free, () -> {});
       }
     }
+  }
+
+  /** The mark that the handler's transaction has to commit, unless the claim has marked first. */
+  Optional<TransactionMark> mark() {
+    return Optional.ofNullable(mark);
+  }
+
+  private boolean isMarked() {
+    return mark == null || mark.hasCommitted();
   }
 
   private Reply openAndWait() throws Failure {
@@ -76,7 +89,7 @@ final class Attempt {
 
   private Reply open() throws Failure {
     try {
-      for (int tries = 0; tries < TRIES; tries++) {
+      for (int tries = 0; tries <= TRIES; tries++) {
         Reply reply = store.open(request);
         if (reply.says("run")) {
           claim = reply.claim();
@@ -86,7 +99,7 @@ final class Attempt {
           return reply;
         }
       }
-      throw new Failure("idempotency_open keeps saying commit_and_again");
+      return Reply.UNAVAILABLE;
     } catch (Failure failure) {
       mayHoldKey |= failure.isLostReply();
       throw failure;
@@ -101,14 +114,13 @@ final class Attempt {
         return !reply.isInProgress();
       }
     }
-    store.close(claim, Map.of("status", 503, "temporary", true), null);
+    store.close(claim, FREE_KEY, null);
     return true;
   }
 
   /** Ends the attempt. If PostgreSQL is away, the reply changes nothing, and this keeps trying. */
   Reply close(Outcome outcome) {
-    // After a 408 the handler may still write.
-    if ((outcome.status() >= 500 || outcome.status() == 408) && !outcome.isTemporary()) {
+    if (isMarked() && outcome.hasFailed() && !outcome.isTemporary()) {
       events.unknownOutcome(outcome.status(), claim);
     }
     try {
@@ -116,18 +128,24 @@ final class Attempt {
     } catch (Failure failure) {
       events.closeFailed(failure);
       closesLate = true;
-      background.keepTrying(
-          () -> closeOnce(outcome) != null, () -> events.unknownOutcome(outcome.status(), claim));
+      background.keepTrying(() -> closeOnce(outcome) != null, () -> giveUp(outcome));
       return Reply.UNCHANGED;
     } finally {
       waiting.ended(ownKey, this);
     }
   }
 
+  /** A key without a mark is no open case, because a retry will take it over. */
+  private void giveUp(Outcome outcome) {
+    if (isMarked() || mark.isInDoubt()) {
+      events.unknownOutcome(outcome.status(), claim);
+    }
+  }
+
   /** Returns the reply that a close would get, so that a response and its replays are equal. */
   Reply previewClose(Outcome outcome) {
     try {
-      return store.closeAndRollBack(claim, asMarked(outcome), outcome.body());
+      return store.closeAndRollBack(claim, membersOfClose(outcome), outcome.body());
     } catch (Failure failure) { // the real close reports a failure that lasts
       return Reply.UNCHANGED;
     }
@@ -140,10 +158,13 @@ final class Attempt {
   }
 
   private Reply closeOnce(Outcome outcome) throws Failure {
-    Reply reply = store.close(claim, asMarked(outcome), outcome.body());
+    Reply reply = store.close(claim, membersOfClose(outcome), outcome.body());
     reportClose(outcome, reply);
-    if (reply.says("watch")) {
+    if (isMarked() && reply.says("watch")) {
       events.lostKey(sentStatus(outcome, reply), claim);
+    }
+    if (!isMarked() && mark.isInDoubt() && reply.says("send")) { // close has found the mark
+      events.unknownOutcome(outcome.status(), claim);
     }
     return reply;
   }
@@ -167,18 +188,21 @@ final class Attempt {
     return closesLate || reply.status() == 0 ? outcome.status() : reply.status();
   }
 
-  private static Map<String, Object> asMarked(Outcome outcome) {
-    var members = new HashMap<>(outcome.members());
-    members.put("marked", true);
+  private Map<String, Object> membersOfClose(Outcome outcome) {
+    Map<String, Object> members = outcome.members();
+    if (isMarked()) {
+      members.put("marked", true);
+    } else if (mark.isInDoubt()) {
+      // The response cannot be trusted. After a 500, the retry runs only if there is no mark.
+      members.putAll(Map.of("status", 500, "temporary", false));
+    } else if (outcome.hasFailed() || mark.reportsTemporaryError(outcome.status())) {
+      members.putAll(FREE_KEY);
+    }
     return members;
   }
 
-  private <T> T repeating(Store.Call<T> call) throws Failure {
-    return repeating(events, call);
-  }
-
   /** Tries again after a conflict or a lost connection. */
-  static <T> T repeating(Events events, Store.Call<T> call) throws Failure {
+  private <T> T repeating(Store.Call<T> call) throws Failure {
     for (int tries = 1; ; tries++) {
       try {
         return call.run();

@@ -8,7 +8,6 @@ import java.util.ArrayDeque;
 import java.util.Queue;
 import javax.sql.DataSource;
 import pgidempotency.internal.CopiedPool;
-import pgidempotency.internal.Transaction;
 
 /**
  * Lends a connection with a deadline, and gets rid of connections to a server that has gone silent
@@ -16,6 +15,7 @@ import pgidempotency.internal.Transaction;
  */
 final class Connections {
   private static final int READ_ONLY_DISCARDS_PER_SECOND = 5;
+  private static final Duration DEFAULT_TIMEOUT = Duration.ofMinutes(1);
 
   /** A statement and the reading of its result. */
   interface Work<T> {
@@ -34,7 +34,7 @@ final class Connections {
       if (socketTimeout == 0 && commits) {
         return 0;
       }
-      long limit = socketTimeout == 0 ? Transaction.DEFAULT_TIMEOUT.toMillis() : socketTimeout;
+      long limit = socketTimeout == 0 ? DEFAULT_TIMEOUT.toMillis() : socketTimeout;
       return (int) Math.min(limit + keyWait.toMillis(), Integer.MAX_VALUE);
     }
   }
@@ -55,7 +55,7 @@ final class Connections {
     try (Connection connection = pool.getConnection()) {
       hasConnected = true;
       T result =
-          use(
+          useOrDiscard(
               connection,
               patience,
               own -> {
@@ -89,12 +89,18 @@ final class Connections {
     wasReadOnly = false;
   }
 
-  /** Runs the work on the caller's connection, in its transaction if it has one. */
-  <T> T use(Connection connection, Patience patience, Work<T> work) throws Failure {
+  /** Runs the work in the caller's transaction, which may be read-only on a healthy server. */
+  <T> T borrow(Connection transaction, Patience patience, Work<T> work) throws Failure {
     try {
-      if (connection.isClosed()) { // Hikari would report this without a SQLSTATE
-        throw new SQLException("The connection is closed.", "08003");
-      }
+      return runWithDeadline(transaction, patience, work);
+    } catch (SQLException error) {
+      throw new Failure(error, true);
+    }
+  }
+
+  private <T> T useOrDiscard(Connection connection, Patience patience, Work<T> work)
+      throws Failure {
+    try {
       return runWithDeadline(connection, patience, work);
     } catch (SQLException error) {
       throw discardIfUseless(connection, error);
@@ -103,6 +109,9 @@ final class Connections {
 
   private static <T> T runWithDeadline(Connection connection, Patience patience, Work<T> work)
       throws SQLException {
+    if (connection.isClosed()) { // Hikari would report this without a SQLSTATE
+      throw new SQLException("The connection is closed.", "08003");
+    }
     int socketTimeout = connection.getNetworkTimeout();
     connection.setNetworkTimeout(Runnable::run, patience.timeoutGiven(socketTimeout));
     try {

@@ -3,7 +3,6 @@ package pgidempotency;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import pgidempotency.Event.Kind;
-import pgidempotency.internal.Warning;
 
 /** Tells the application's callback and the log what happens to one request. */
 final class Events {
@@ -44,20 +43,9 @@ final class Events {
 
   void transactionFailed(int status, Failure failure) {
     log.failure(action, "the transaction has failed", failure);
-    report(Kind.FAILED, status, failure.getMessage());
-  }
-
-  void commitInDoubt(Failure failure) {
-    log.discardedConnection("PostgreSQL did not reply to COMMIT: " + failure.getMessage());
-    report(Kind.IN_DOUBT, 0, "");
-  }
-
-  void missedCallbacks(Reply.Claim claim) {
-    log.missedCallbacks(action, claim, sender);
-  }
-
-  void warn(String handler, Warning warning) {
-    log.warn(action, handler, warning);
+    if (!hasAlerted.get()) {
+      report(Kind.FAILED, status, failure.getMessage());
+    }
   }
 
   void closeFailed(Failure failure) {

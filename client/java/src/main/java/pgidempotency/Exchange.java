@@ -14,9 +14,11 @@ import java.io.UncheckedIOException;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import pgidempotency.internal.Framework;
+import pgidempotency.internal.Mark;
 
 /** Leads one request with a key: reads it, claims the key, runs the handler, closes, responds. */
 final class Exchange {
@@ -25,7 +27,6 @@ final class Exchange {
   private final Options options;
   private final Framework framework;
   private final Events events;
-  private final Store store;
   private final Attempt attempt;
   private final ReadRequest request;
   private final HeldResponse response;
@@ -37,14 +38,12 @@ final class Exchange {
       Options options,
       Framework framework,
       Events events,
-      Store store,
       Attempt attempt,
       HttpServletRequest request,
       HttpServletResponse response) {
     this.options = options;
     this.framework = framework;
     this.events = events;
-    this.store = store;
     this.attempt = attempt;
     this.request = new ReadRequest(request);
     this.response = new HeldResponse(response);
@@ -92,13 +91,7 @@ final class Exchange {
     List<String> lines = Collections.list(request.getHeaders(KEY_HEADER));
     String key = lines.isEmpty() ? null : String.join(",", lines);
     var opening = new Opening(sender, key, action, fingerprint.inHexadecimal(), rules.ttl());
-    var begin = framework.transactionOf(request);
-    if (begin.isPresent()) {
-      var atomic = new AtomicExchange(store, events, rules, request, response);
-      response.send(atomic.serve(opening, begin.get(), chain), framework);
-      return;
-    }
-    Reply reply = attempt.claim(opening);
+    Reply reply = attempt.claim(opening, !framework.marksInTransaction(request));
     if (reply.says("run")) {
       DerivedKey.attach(request, reply.claim());
       run(chain);
@@ -108,15 +101,23 @@ final class Exchange {
   }
 
   private void run(FilterChain chain) throws IOException, ServletException {
+    attempt.mark().ifPresent(mark -> request.setAttribute(Mark.ATTRIBUTE, mark));
     try {
       chain.doFilter(new WatchedRequest(), response);
     } catch (Throwable exception) {
+      Optional<Failure> temporary = attempt.mark().flatMap(TransactionMark::temporaryFailure);
+      if (temporary.isPresent() && !response.isCommitted() && !response.hasLeft()) {
+        askForRetry(temporary.get());
+        return;
+      }
       if (response.hasLeft()
           || Failure.causesOf(exception).stream().noneMatch(Form.Malformed.class::isInstance)) {
         closeAfter(exception);
         throw exception;
       }
       response.sendError(400); // as the container does for a form that it cannot parse
+    } finally {
+      request.removeAttribute(Mark.ATTRIBUTE); // a closed key cannot be marked, as by an error page
     }
     if (isAsynchronous) {
       events.responseNotKept("responds asynchronously");
@@ -126,6 +127,15 @@ final class Exchange {
     } else {
       storeAndSend();
     }
+  }
+
+  /** Sends a 503 for an exception that the application has not handled, in place of a 500. */
+  private void askForRetry(Failure failure) throws IOException {
+    Reply problem = Reply.UNAVAILABLE;
+    close(problem.status(), Map.of(), null);
+    events.transactionFailed(problem.status(), failure);
+    response.undoHandler();
+    response.send(problem, framework);
   }
 
   private void storeAndSend() throws IOException, ServletException {

@@ -24,11 +24,6 @@ final class Failure extends Exception {
     sqlstate = hasConnected ? String.valueOf(cause.getSQLState()) : NO_CONNECTION;
   }
 
-  /** The pool's own error for a lost connection has no SQLSTATE. */
-  static Failure ofLostConnection(Exception cause) {
-    return new Failure(new SQLException("The connection was lost.", "08006", cause), true);
-  }
-
   /** Finds the SQL error that a framework has wrapped. If there is none, the SQLSTATE is empty. */
   static Failure behind(Throwable exception) {
     for (Throwable cause : causesOf(exception)) {
@@ -74,11 +69,6 @@ final class Failure extends Exception {
   /** Whether the statement may have committed all the same. */
   boolean isLostReply() {
     return is("08...|57P0[1-5]") && !is(NO_CONNECTION);
-  }
-
-  /** Whether PostgreSQL has replied with an error, so the statement has certainly not committed. */
-  boolean isRejection() {
-    return is(".....") && !isLostReply();
   }
 
   /** Whether another try can help at once. For a connection, the pool has waited already. */

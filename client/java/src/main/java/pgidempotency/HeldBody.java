@@ -18,9 +18,6 @@ import java.time.Duration;
  * chooses the charset, and refuses the other of the two, as it does without a key.
  */
 final class HeldBody {
-  static final String CANNOT_HOLD =
-      "In one transaction, a response cannot be a stream or exceed 8 MiB.";
-
   private static final int MAX_LENGTH = 8 << 20;
   // Frameworks flush ordinary responses too. Only a body that keeps coming for longer is a stream.
   private static final Duration MAX_FLUSHING = Duration.ofSeconds(2);
@@ -32,8 +29,6 @@ final class HeldBody {
   private PrintWriter realWriter;
   private PrintWriter writer;
   private volatile boolean isReleased;
-  private boolean isReleaseForbidden;
-  private boolean isTruncated;
   private boolean isClosed;
   private int flushedLength;
   private long firstFlush;
@@ -102,19 +97,7 @@ final class HeldBody {
     return isReleased;
   }
 
-  void forbidRelease(boolean isForbidden) {
-    isReleaseForbidden = isForbidden;
-  }
-
-  boolean isTruncated() {
-    return isTruncated;
-  }
-
   void release() throws IOException {
-    if (isReleaseForbidden) {
-      isTruncated = true;
-      throw new IllegalStateException(CANNOT_HOLD);
-    }
     isReleased = true;
     if (bytes.size() > 0) {
       bytes.writeTo(real.getOutputStream());

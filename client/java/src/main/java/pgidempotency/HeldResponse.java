@@ -63,16 +63,6 @@ final class HeldResponse extends HttpServletResponseWrapper {
     body.release();
   }
 
-  /** Before a commit, nothing may leave. A write that cannot be held then throws. */
-  void forbidRelease(boolean isForbidden) {
-    body.forbidRelease(isForbidden);
-  }
-
-  /** Whether such a write has thrown. The handler may have caught that exception. */
-  boolean isTruncated() {
-    return body.isTruncated();
-  }
-
   /** Makes the container send the released response to its last byte. */
   void finish() throws IOException {
     try {

@@ -1,11 +1,9 @@
 package pgidempotency;
 
 import java.lang.System.Logger.Level;
-import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import pgidempotency.internal.Framework;
-import pgidempotency.internal.Warning;
 
 /** The lines that tell the operator what to change. A warning comes once per route. */
 final class Log {
@@ -14,8 +12,6 @@ final class Log {
   private static final int MAX_WARNINGS = 1000;
 
   private final Set<String> warnings = ConcurrentHashMap.newKeySet();
-  // Healthy routes get these warnings too, so one kind must not use up the memory of the others.
-  private final Map<Warning, Set<String>> warnedHandlers = new ConcurrentHashMap<>();
 
   void failure(String action, String what, Exception error) {
     LOGGER.log(Level.ERROR, action + ": " + what + ": " + error.getMessage(), error);
@@ -33,22 +29,6 @@ final class Log {
         "%s: the request may have written, but it has lost its key. The key was settled too early,"
             + " or lost in a failover, so check the request's rows: %s";
     LOGGER.log(Level.ERROR, line.formatted(action, idsOf(claim, sender)));
-  }
-
-  void missedCallbacks(String action, Reply.Claim claim, Sender sender) {
-    String line =
-        "%s: the request has committed, but the reply to COMMIT was lost, so its after-commit"
-            + " callbacks have not run: %s";
-    LOGGER.log(Level.ERROR, line.formatted(action, idsOf(claim, sender)));
-  }
-
-  /** Warns once per handler, and names the first of its paths that needs the warning. */
-  void warn(String action, String handler, Warning warning) {
-    Set<String> handlers =
-        warnedHandlers.computeIfAbsent(warning, key -> ConcurrentHashMap.newKeySet());
-    if (handlers.size() < MAX_WARNINGS && handlers.add(handler)) {
-      System.getLogger(warning.logger()).log(Level.WARNING, routeOf(action) + " " + warning.text());
-    }
   }
 
   private static String idsOf(Reply.Claim claim, Sender sender) {

@@ -14,6 +14,11 @@ record Outcome(
     }
   }
 
+  /** A 408 counts, because the handler may still write after a timeout. */
+  boolean hasFailed() {
+    return status >= 500 || status == 408;
+  }
+
   Map<String, Object> members() {
     var members = new HashMap<String, Object>();
     members.put("status", status);

@@ -31,25 +31,16 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
         : problem(500, "Internal Error", "The request could not be processed.");
   }
 
-  static Reply inProgress(String errorUrl) {
-    String type = errorUrl.replace("{code}", "request_in_progress");
-    return problem(type, 409, "Request In Progress", "The first request is still running.");
-  }
-
   static Reply problem(int status, String title, String detail) {
-    return problem("about:blank", status, title, detail);
-  }
-
-  private static Reply problem(String type, int status, String title, String detail) {
     var problem = new LinkedHashMap<String, Object>();
-    problem.put("type", type);
+    problem.put("type", "about:blank");
     problem.put("title", title);
     problem.put("status", status);
     problem.put("detail", detail);
     problem.put("code", title.toLowerCase(Locale.ROOT).replace(' ', '_'));
     var headers = new LinkedHashMap<String, String>();
     headers.put("Content-Type", "application/problem+json");
-    if (status == 409 || status == 503) {
+    if (status == 503) {
       headers.put("Retry-After", "1");
     }
     return new Reply("send", status, headers, Json.of(problem).getBytes(UTF_8), null);

@@ -21,6 +21,12 @@ final class Store {
         ARRAY(SELECT ARRAY[key, value] FROM json_each_text(headers) WHERE value <> '') AS headers
       FROM
       """;
+  // Marks even without a write, because an ORM flushes later.
+  private static final String MARK =
+      """
+      SELECT %s.idempotency_mark((claim ->> 'principal_id')::uuid, (claim ->> 'key')::uuid,
+        (claim ->> 'attempt')::uuid, true)
+      """;
   // PostgreSQL itself has other names in the drivers of some vendors, so we cannot ask for its
   // name.
   private static final Set<String> EMBEDDED_DATABASES =
@@ -50,35 +56,35 @@ final class Store {
     query(Patience.READ, "SELECT 1", row -> true);
   }
 
-  void setSavepoint() throws Failure {
-    query(Patience.READ, "SAVEPOINT idempotency_exception", row -> true);
-  }
-
-  /** A savepoint gets a transaction id at its first write, and locks it until it is released. */
-  boolean hasWrittenSinceSavepoint() throws Failure {
-    String countIds =
-        """
-        SELECT count(*) FROM pg_catalog.pg_locks
-        WHERE locktype = 'transactionid' AND pid = pg_catalog.pg_backend_pid()
-        """;
-    int before = query(Patience.READ, countIds, row -> row.getInt(1));
-    query(Patience.READ, "RELEASE SAVEPOINT idempotency_exception", row -> true);
-    return query(Patience.READ, countIds, row -> row.getInt(1)) < before;
-  }
-
   Reply open(Map<String, Object> request) throws Failure {
-    return open(request, null);
+    String sql = SELECT_REPLY + "%s.idempotency_open(?::jsonb)";
+    return call(forWrite(keyWait()), sql, Store::replyIn, Json.of(request));
   }
 
-  /** The previous claim is that of a COMMIT without a reply, or null. */
-  Reply open(Map<String, Object> request, Reply.Claim previous) throws Failure {
-    String sql = SELECT_REPLY + "%s.idempotency_open(?::jsonb, ?::json)";
-    return call(
-        forWrite(keyWait()),
-        sql,
-        Store::replyIn,
-        Json.of(request),
-        previous == null ? null : previous.json());
+  /** Returns false if the transaction cannot mark the key, but could commit without the mark. */
+  boolean tryToMarkIn(Connection handlers, Reply.Claim claim) throws Failure {
+    Found known = installation();
+    Store inside = on(handlers);
+    String sql = "SAVEPOINT idempotency_mark; " + MARK + "FROM CAST(? AS json) AS claim";
+    // It waits like the COMMIT that follows, because giving up on a lock would abandon a backend.
+    var likeCommit = new Patience(Duration.ZERO, true);
+    try {
+      inside.call(known, likeCommit, sql, row -> true, claim.json());
+      return true;
+    } catch (Failure failure) {
+      // Another connection is no help if this transaction has failed, or if the key is locked.
+      if (failure.is("25P02|40...|55P03") || failure.isLostReply()) {
+        throw failure;
+      }
+      inside.query(Patience.READ, "ROLLBACK TO idempotency_mark", row -> true);
+      return false;
+    }
+  }
+
+  /** Waits only briefly for the key's row, because the handler's open transaction may lock it. */
+  void mark(Reply.Claim claim) throws Failure {
+    String from = "FROM CAST(? AS json) AS claim, set_config('lock_timeout', '200ms', true)";
+    call(forWrite(Duration.ZERO), MARK + from, row -> true, claim.json());
   }
 
   Reply close(Reply.Claim claim, Map<String, Object> response, byte[] body) throws Failure {
@@ -120,10 +126,9 @@ final class Store {
 
   /**
    * PostgreSQL has to give up before the socket timeout, or each try would leave a backend behind.
-   * The handler's transaction has its locks already, and keeps its settings.
    */
   private int lockTimeoutOfClose(Connection connection) throws SQLException {
-    return transaction == null ? connection.getNetworkTimeout() / 2 : 0;
+    return connection.getNetworkTimeout() / 2;
   }
 
   private Patience forWrite(Duration keyWait) {
@@ -142,17 +147,8 @@ final class Store {
   }
 
   /** How long PostgreSQL may wait for a key. Only the first request has to ask. */
-  Duration keyWait() throws Failure {
+  private Duration keyWait() throws Failure {
     return cache.waitLimit == null ? waitLimit() : cache.waitLimit;
-  }
-
-  /** The type of our problem documents, with {code} in place of the code. */
-  String errorUrl() throws Failure {
-    if (cache.errorUrl == null) {
-      String sql = "SELECT %s.idempotency_setting('error_url')";
-      cache.errorUrl = call(Patience.READ, sql, row -> row.getString(1));
-    }
-    return cache.errorUrl;
   }
 
   private static Reply replyIn(ResultSet row) throws SQLException {
@@ -171,12 +167,16 @@ final class Store {
   /** Runs a statement in which %s stands for the schema of our functions. */
   private <T> T call(Patience patience, String sql, RowReader<T> reader, Object... values)
       throws Failure {
+    return call(installation(), patience, sql, reader, values);
+  }
+
+  private Found installation() throws Failure {
     Found known = cache.installation;
     if (known == null) {
       known = findInstallation();
       cache.installation = known;
     }
-    return call(known, patience, sql, reader, values);
+    return known;
   }
 
   private <T> T call(
@@ -267,14 +267,13 @@ final class Store {
   private <T> T use(Patience patience, Connections.Work<T> work) throws Failure {
     return transaction == null
         ? connections.use(patience, work)
-        : connections.use(transaction, patience, work);
+        : connections.borrow(transaction, patience, work);
   }
 
   /** What we have learned about the database. */
   private static final class Cache {
     volatile Found installation;
     volatile Duration waitLimit;
-    volatile String errorUrl;
   }
 
   /** Something that uses the store. */

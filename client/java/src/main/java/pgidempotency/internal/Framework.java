@@ -4,9 +4,7 @@ import jakarta.servlet.ServletContext;
 import jakarta.servlet.http.HttpServletRequest;
 import java.security.Principal;
 import java.util.List;
-import java.util.Optional;
 import java.util.function.Consumer;
-import java.util.function.Supplier;
 
 /**
  * What only the application's framework knows. It is an attribute of the ServletContext, so a
@@ -97,12 +95,12 @@ public interface Framework {
   }
 
   /**
-   * {@return a function that begins the handler's transaction, or nothing if the route marks first}
+   * {@return whether the handler's transaction will commit the {@link Mark}}
    *
    * @param request a request whose body has been read
    */
-  default Optional<Supplier<Transaction>> transactionOf(HttpServletRequest request) {
-    return Optional.empty();
+  default boolean marksInTransaction(HttpServletRequest request) {
+    return false;
   }
 
   /**

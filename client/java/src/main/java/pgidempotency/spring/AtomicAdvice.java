@@ -1,12 +1,15 @@
 package pgidempotency.spring;
 
 import java.sql.Connection;
+import java.util.HashSet;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInvocation;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.http.ProblemDetail;
 import org.springframework.http.ResponseEntity;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.TransactionSynchronization;
@@ -14,8 +17,9 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import org.springframework.web.ErrorResponse;
 import org.springframework.web.context.request.RequestContextHolder;
 import org.springframework.web.context.request.ServletRequestAttributes;
+import pgidempotency.internal.Mark;
 
-/** Makes an annotated handler behave alike with and without a key, so that any test sees a trap. */
+/** Rolls an annotated handler back after an error, and otherwise adds the mark to its commit. */
 final class AtomicAdvice {
   private static final TransactionSynchronization HANDLER_HAS_FAILED =
       new TransactionSynchronization() {};
@@ -27,51 +31,61 @@ final class AtomicAdvice {
     this.pools = pools;
   }
 
-  /** Runs outside of the application's advice, and so sees what a fallback returns. */
+  /** Runs outside of all other advice, and so sees a failed commit, and what a fallback returns. */
   Object runAdvice(MethodInvocation call) throws Throwable {
-    SpringTransaction keyed = isInHandler.get() ? null : SpringTransaction.current();
-    Object result = call.proceed();
-    if (keyed != null) {
-      keyed.noteReturn();
+    Mark mark = markOfRequest();
+    if (mark == null || isInHandler.get()) {
+      return call.proceed();
     }
-    return result;
+    try {
+      Object result = call.proceed();
+      if (!isError(result)) {
+        mark.forgetErrors();
+      }
+      return result;
+    } catch (Throwable exception) {
+      mark.noteException(exception, isConflict(exception));
+      throw exception;
+    }
   }
 
+  /** Runs inside of the transaction and of all other advice. */
   Object runHandler(MethodInvocation call) throws Throwable {
     if (isInHandler.get()) { // one handler calls another
       return call.proceed();
     }
     TransactionStatus status = TransactionAspectSupport.currentTransactionStatus();
-    SpringTransaction keyed = SpringTransaction.current();
+    Mark mark = markOfRequest();
+    Connection connection = mark == null ? null : connectionOfTransaction();
     boolean isRetriedInside =
         TransactionSynchronizationManager.getSynchronizations().contains(HANDLER_HAS_FAILED);
-    if (keyed != null) {
-      keyed.checkEarlyChanges();
+    if (mark != null) {
+      mark.forgetErrors();
     }
     isInHandler.set(true);
     try {
       Object result = call.proceed();
       if (isError(result)) {
         status.setRollbackOnly();
+        if (mark != null) {
+          mark.noteRollback(connection);
+        }
       } else if (isRetriedInside) { // Spring would roll back, and still return the success
         throw new IllegalStateException(
             "Advice has retried the handler inside its failed transaction, which cannot commit.");
-      } else if (keyed == null) {
-        TransactionSynchronizationManager.registerSynchronization(new AbortCheck(jdbc()));
       } else {
-        keyed.forgetException(); // after a retry by an aspect, the response is a real success
-        // Without a key, Spring commits here. So the response has to show an entity's new version,
-        // and a violated constraint has to reach the application's exception handler.
-        status.flush();
-        keyed.noteFlush();
+        TransactionSynchronizationManager.registerSynchronization(
+            mark == null ? new AbortCheck(jdbc()) : new MarkAtCommit(mark, connection, jdbc()));
       }
       return result;
     } catch (Throwable exception) {
       status.setRollbackOnly(); // whatever the rules of an added @Transactional say
-      if (keyed != null) {
-        keyed.noteException(exception);
-      } else if (status.isNewTransaction()) {
+      if (status.isNewTransaction()) {
         TransactionSynchronizationManager.registerSynchronization(HANDLER_HAS_FAILED);
+      }
+      if (mark != null) {
+        mark.noteException(exception, isConflict(exception));
+        mark.noteRollback(connection);
       }
       throw exception;
     } finally {
@@ -103,6 +117,34 @@ final class AtomicAdvice {
 
   private JdbcTemplate jdbc() {
     return new JdbcTemplate(pools.getObject());
+  }
+
+  private Connection connectionOfTransaction() {
+    DataSource pool = pools.getObject();
+    if (!TransactionSynchronizationManager.hasResource(pool)) {
+      throw new IllegalStateException(
+          "@IdempotentTransaction needs a transaction manager for the primary DataSource.");
+    }
+    return DataSourceUtils.getConnection(pool);
+  }
+
+  /** Returns null if the request has no key, or if its key is marked already. */
+  private static Mark markOfRequest() {
+    return RequestContextHolder.getRequestAttributes() instanceof ServletRequestAttributes current
+        ? (Mark) current.getRequest().getAttribute(Mark.ATTRIBUTE)
+        : null;
+  }
+
+  /** Spring does not translate the exception of an EntityManager that a controller uses. */
+  private static boolean isConflict(Throwable error) {
+    var seen = new HashSet<Throwable>();
+    for (Throwable cause = error; cause != null && seen.add(cause); cause = cause.getCause()) {
+      if (cause instanceof ConcurrencyFailureException
+          || cause.getClass().getName().equals("jakarta.persistence.OptimisticLockException")) {
+        return true;
+      }
+    }
+    return false;
   }
 
   private static boolean isError(Object result) {

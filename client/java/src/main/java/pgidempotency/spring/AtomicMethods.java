@@ -7,10 +7,8 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.function.BiPredicate;
-import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
-import org.springframework.aop.Advisor;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.AopInfrastructureBean;
 import org.springframework.aop.support.AopUtils;
@@ -19,7 +17,6 @@ import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
-import org.springframework.context.annotation.Bean;
 import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.ResolvableType;
 import org.springframework.core.annotation.AnnotatedElementUtils;
@@ -30,7 +27,6 @@ import org.springframework.transaction.annotation.AnnotationTransactionAttribute
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionAttributeSource;
-import org.springframework.transaction.interceptor.TransactionInterceptor;
 import org.springframework.util.ReflectionUtils;
 import org.springframework.util.StringUtils;
 import org.springframework.web.bind.annotation.RequestMapping;
@@ -64,12 +60,7 @@ final class AtomicMethods implements BeanPostProcessor {
     advice = new AtomicAdvice(pools);
   }
 
-  @Bean
-  static FormBinding idempotencyFormBinding() {
-    return new FormBinding();
-  }
-
-  TransactionAttribute definitionOf(Method method, Class<?> type) {
+  private TransactionAttribute definitionOf(Method method, Class<?> type) {
     return source.getTransactionAttribute(method, type);
   }
 
@@ -79,14 +70,8 @@ final class AtomicMethods implements BeanPostProcessor {
         && !proxy.isFrozen()
         && !(bean instanceof AopInfrastructureBean)) {
       Class<?> type = AopUtils.getTargetClass(bean);
-      List<Advisor> outer = outsideOfTransaction(proxy);
       ReflectionUtils.doWithMethods(
-          type,
-          method -> {
-            check(method, type);
-            OuterAdvice.warnAbout(outer, method, type);
-          },
-          method -> isAnnotated(method, type));
+          type, method -> check(method, type), method -> isAnnotated(method, type));
       advise(proxy, 0, AtomicMethods::isAnnotated, advice::runAdvice);
       advise(proxy, proxy.getAdvisorCount(), AtomicMethods::isAnnotated, advice::runHandler);
       advise(
@@ -97,12 +82,6 @@ final class AtomicMethods implements BeanPostProcessor {
               advice.runService(call, definitionOf(call.getMethod(), type).getIsolationLevel()));
     }
     return bean;
-  }
-
-  private static List<Advisor> outsideOfTransaction(Advised proxy) {
-    return Stream.of(proxy.getAdvisors())
-        .takeWhile(advisor -> !(advisor.getAdvice() instanceof TransactionInterceptor))
-        .toList();
   }
 
   private static void advise(

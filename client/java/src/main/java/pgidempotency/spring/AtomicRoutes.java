@@ -4,16 +4,12 @@ import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletRequestWrapper;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.Optional;
 import java.util.Set;
-import java.util.function.Supplier;
-import javax.sql.DataSource;
 import org.springframework.context.ApplicationContext;
-import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.web.method.HandlerMethod;
 import org.springframework.web.servlet.mvc.method.annotation.RequestMappingHandlerMapping;
 import org.springframework.web.util.ServletRequestPathUtils;
-import pgidempotency.internal.Transaction;
 
 /** Asks Spring MVC whether a request will reach a handler with {@link IdempotentTransaction}. */
 final class AtomicRoutes {
@@ -21,12 +17,10 @@ final class AtomicRoutes {
   private static final Set<String> SERVLETS =
       Set.of("dispatcherServlet", ""); // MockMvc has no name
 
-  private final ApplicationContext context;
   private final RequestMappingHandlerMapping mapping;
   private final boolean hasAny;
 
   AtomicRoutes(ApplicationContext context) {
-    this.context = context;
     mapping = context.getBeansOfType(RequestMappingHandlerMapping.class).get(MAPPING);
     hasAny =
         mapping != null
@@ -37,21 +31,12 @@ final class AtomicRoutes {
     return handler.hasMethodAnnotation(IdempotentTransaction.class);
   }
 
-  Optional<Supplier<Transaction>> transactionOf(HttpServletRequest request) {
-    if (hasAny && handlerOf(request) instanceof HandlerMethod handler && isAtomic(handler)) {
-      return Optional.of(() -> begin(handler));
-    }
-    return Optional.empty();
-  }
-
-  private Transaction begin(HandlerMethod handler) {
-    return new SpringTransaction(
-        handler.toString(),
-        context.getBean(PlatformTransactionManager.class),
-        context
-            .getBean(AtomicMethods.class)
-            .definitionOf(handler.getMethod(), handler.getBeanType()),
-        context.getBean(DataSource.class));
+  /** The transaction of an earlier filter or a test ends after the filter, too late for a mark. */
+  boolean marksInTransaction(HttpServletRequest request) {
+    return hasAny
+        && !TransactionSynchronizationManager.isActualTransactionActive()
+        && handlerOf(request) instanceof HandlerMethod handler
+        && isAtomic(handler);
   }
 
   private Object handlerOf(HttpServletRequest request) {

@@ -5,7 +5,6 @@ import jakarta.servlet.http.HttpServletRequest;
 import java.security.Principal;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Optional;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
@@ -24,7 +23,6 @@ import org.springframework.util.function.SingletonSupplier;
 import org.springframework.web.context.ServletContextAware;
 import pgidempotency.Options;
 import pgidempotency.internal.Framework;
-import pgidempotency.internal.Transaction;
 
 /** Tells each filter about Spring Boot, including a filter that the application has made itself. */
 @AutoConfiguration
@@ -140,8 +138,8 @@ final class BootFramework
   }
 
   @Override
-  public Optional<Supplier<Transaction>> transactionOf(HttpServletRequest request) {
-    return HAS_JDBC && HAS_MVC ? atomicRoutes.get().transactionOf(request) : Optional.empty();
+  public boolean marksInTransaction(HttpServletRequest request) {
+    return HAS_JDBC && HAS_MVC && atomicRoutes.get().marksInTransaction(request);
   }
 
   @Override
