@@ -3001,6 +3001,7 @@ DECLARE
   ending @extschema@.idempotency_ending;
   has_effect boolean;
   concerns_drafts boolean;
+  earlier_principal text := current_setting('app.principal', true);
   ignored text;
 BEGIN
   -- A shortcut: one expression can check the members that the libraries usually send.
@@ -3048,6 +3049,12 @@ BEGIN
   IF opened ? 'attempt' THEN
     RETURN @extschema@.idempotency_close_attempt(opened, response, status, given,
       nullif(content, ''), CASE WHEN content IS NULL THEN body END);
+  END IF;
+
+  -- Policies on our table need the key's principal, and the handler may have had another value.
+  -- Each reply except "commit" leads to a rollback, which restores that value.
+  IF earlier_principal IS DISTINCT FROM principal::text THEN
+    ignored := set_config('app.principal', principal::text, true);
   END IF;
 
   IF NOT @extschema@.idempotency_succeeds(status, given) THEN
@@ -3111,6 +3118,9 @@ BEGIN
   ignored := CASE
     WHEN ending.is_in_savepoint THEN set_config('transaction_read_only', 'on', true)
   END;
+  IF earlier_principal NOT IN ('', principal::text) THEN -- for the application's deferred triggers
+    ignored := set_config('app.principal', earlier_principal, true);
+  END IF;
   RETURN (
     'commit', status, ending.headers, convert_to(ending.new_body, 'UTF8'), NULL
   )::@extschema@.idempotency_next;
@@ -4573,10 +4583,12 @@ DECLARE
   candidate bytea;
   is_usual_key boolean;
   is_labelled boolean := false;
+  is_own_principal boolean := false;
   over_draft record;
   replaced_draft text;
   claim @extschema@.idempotency_claim_result;
   opened text;
+  earlier_principal text := current_setting('app.principal', true);
   ignored text;
 BEGIN
   -- A shortcut: the usual request has only strings and two flags, which one expression can check.
@@ -4768,6 +4780,19 @@ BEGIN
 
   IF attempt IS NULL THEN
     ignored := @extschema@.idempotency_limit_idle_time();
+    -- The handler gets back a value that the application has set. Neither the connection's default
+    -- (which NULL selects) nor the principal of an earlier request in this transaction is one.
+    IF earlier_principal NOT IN ('', principal::text)
+      AND earlier_principal
+        IS DISTINCT FROM current_setting('idempotency_claim.app_principal', true)
+    THEN
+      is_own_principal := earlier_principal <> set_config('app.principal', NULL, true);
+      ignored := set_config('app.principal',
+        CASE WHEN is_own_principal THEN earlier_principal ELSE principal::text END, true);
+    END IF;
+    IF NOT is_own_principal THEN
+      ignored := set_config('idempotency_claim.app_principal', principal::text, true);
+    END IF;
   END IF;
 
   -- xid and created_at tell this claim from every other one.

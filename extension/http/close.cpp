@@ -3,6 +3,7 @@
 #include <string>
 #include <vector>
 
+#include "http/app_principal.hpp"
 #include "http/cookies.hpp"
 #include "http/effect.hpp"
 #include "http/end_request.hpp"
@@ -83,6 +84,14 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
         add_body(given, arguments);
     }
     return given;
+}
+
+HandlerResponse step_result(const pg::Arguments& arguments) {
+    HandlerResponse result;
+    result.status = 200;
+    result.headers.emplace();
+    add_body(result, arguments);
+    return result;
 }
 
 /// Makes the current savepoint read-only, because a write after idempotency_close would commit although the stored
@@ -288,15 +297,13 @@ Next close(FunctionCallInfo fcinfo) {
             response.refuse(name, "left out in one transaction");
         }
     }
-    if (!claim.string("step_key")) {
-        const HandlerResponse given = handler_response(claim, response, arguments);
-        return Closing(fcinfo->flinfo->fn_oid, claim, response).after_handler(given);
-    }
-    HandlerResponse result;
-    result.status = 200;
-    result.headers.emplace();
-    add_body(result, arguments);
-    return Closing(fcinfo->flinfo->fn_oid, claim, response).after_step(result);
+    const bool is_step = claim.string("step_key").has_value();
+    const HandlerResponse given = is_step ? step_result(arguments) : handler_response(claim, response, arguments);
+    const Closing closing(fcinfo->flinfo->fn_oid, claim, response);
+    const std::optional<std::string> earlier_principal = app_principal::switch_to(claim.required_uuid("principal_id"));
+    Next next = is_step ? closing.after_step(given) : closing.after_handler(given);
+    app_principal::restore(earlier_principal);  // the application's deferred triggers have yet to run
+    return next;
 }
 
 }  // namespace

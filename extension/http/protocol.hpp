@@ -27,9 +27,6 @@ struct Next {
 /// @param name the value of the column `next`, such as "send"
 [[nodiscard]] Next with_response(std::string_view name, const HttpResponse& response);
 
-/// Sets app.principal for this transaction, so that policies of row-level security can use it.
-void set_app_principal(const Uuid& principal_id);
-
 /// Reads the claim that idempotency_open has returned.
 /// @param argument the name of the SQL argument, for error messages
 [[nodiscard]] Members claim_argument(const pg::Arguments& arguments, int index, const char* argument);

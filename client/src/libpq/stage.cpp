@@ -15,16 +15,6 @@
 namespace idempotency {
 namespace {
 
-// idempotency_open overwrites the setting app.principal. If the application has set it in StageOptions::at_begin, we
-// save the setting and restore it after the claim, so that the handler sees the same with and without a key. set_config
-// with NULL returns the connection's default. If app.principal equals that default, we save '', which means that there
-// is nothing to restore.
-constexpr std::string_view remember_principal = R"(SELECT pg_catalog.set_config('idempotency_claim.principal',
-    coalesce(nullif(pg_catalog.current_setting('app.principal', true), pg_catalog.set_config('app.principal', NULL, true)), ''), true))";
-constexpr std::string_view restore_principal = R"(SELECT pg_catalog.set_config('app.principal', remembered, true)
-    FROM pg_catalog.current_setting('idempotency_claim.principal') AS remembered
-    WHERE remembered <> '')";
-
 /// Runs the SQL in Operation::statement, which takes the place of a handler.
 http::Response run_statement_in(Context& context, const http::Request& request, protocol::Seen& seen) {
     try {
@@ -103,12 +93,7 @@ private:
         if (stage_.options_.at_begin) {
             stage_.options_.at_begin(transaction_.get(), exchange_.actor());
         }
-        if (keeps_principal()) {
-            state().enqueue({std::string(remember_principal), {}});
-        }
     }
-
-    [[nodiscard]] bool keeps_principal() const { return stage_.options_.at_begin && exchange_.is_keyed(); }
 
     /// The transaction's internals, through which we send the library's own statements. Transaction's public functions
     /// would treat them as the application's SQL, which is not prepared by default.
@@ -119,11 +104,6 @@ private:
     void command(protocol::Command command) override {
         is_claiming_ = false;
         state().enqueue({std::move(command.sql), parameters_of(std::move(command.values))});
-        if (keeps_principal()) {
-            // idempotency_open has overwritten app.principal, so restore the application's value. This is the right
-            // place, because command() is always called right before the handler or Operation::statement runs.
-            state().enqueue({std::string(restore_principal), {}});
-        }
     }
 
     protocol::Values query(protocol::Query query) override {

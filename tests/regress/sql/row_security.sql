@@ -37,6 +37,29 @@ SET LOCAL app.principal = '00000000-0000-7000-8000-000000000002';
 \set VERBOSITY sqlstate
 COMMIT;
 \set VERBOSITY default
+-- A handler sees the application's own app.principal, which need not be a UUID, and so does COMMIT.
+SET app.principal = 'ann';
+BEGIN;
+SELECT open(23), current_setting('app.principal');
+SAVEPOINT handler;
+SELECT left(close('{"status": 201}', '{}'), 10), current_setting('app.principal');
+COMMIT;
+BEGIN;
+SELECT open(24);
+SAVEPOINT handler;
+SELECT close('{"status": 409}', '{}');
+ROLLBACK TO handler;
+SELECT left(close('{"status": 409, "undone": true}', '{}'), 10), current_setting('app.principal');
+COMMIT;
+SELECT left(open(23), 8), left(open(24), 8);
+SET app.principal = '00000000-0000-7000-8000-000000000001';
+DELETE FROM idempotency_keys WHERE key IN (key(23), key(24));
+RESET app.principal;
+-- The principal of an earlier request in the same transaction is not the application's own value.
+BEGIN;
+SELECT open(25), left(close('{"status": 201}', '{}'), 10);
+SELECT open(25, '{"user": "00000000-0000-7000-8000-000000000002"}'), current_setting('app.principal');
+ROLLBACK;
 -- The owner erases a person, unless a policy could still hide one of their keys.
 BEGIN;
 SELECT erased, current_setting('app.principal') FROM idempotency_erase('00000000-0000-7000-8000-000000000001');
