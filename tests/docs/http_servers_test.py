@@ -160,7 +160,7 @@ def flags_of_server(example: str) -> list[str]:
         return flags_of_oatpp(Path(os.environ["OATPP"]))
     if example == "existing_pistache.cpp":
         run("tests/support/packages.sh", "libpistache-dev")
-        return flags_of("libpistache")
+        return [*flags_of("libpistache"), "-Wno-template-body"]
     if example == "other_server.cpp":
         run("tests/support/packages.sh", "libpoco-dev", "libpqxx-dev")
         # libpqxx 6 includes <ciso646>, which warns of itself.
