@@ -14,7 +14,7 @@ import flask_restful.fields
 import flask_restx
 import manual
 import pytest
-from database import effects, fail_with, insert, new_key
+from database import effects, insert, new_key
 from flask import g, request
 from test_warnings import warnings_in
 
@@ -30,9 +30,9 @@ def library(request: pytest.FixtureRequest) -> Any:
     return request.param
 
 
-@pytest.fixture(params=[True, False], ids=["one transaction", "own commits"])
-def service(start: Method, request: pytest.FixtureRequest) -> Any:
-    return start_flask(start, atomic=request.param)
+@pytest.fixture
+def service(start: Method) -> Any:
+    return start_flask(start, atomic=False)
 
 
 def start_flask(start: Method, atomic: bool) -> Any:
@@ -109,7 +109,7 @@ def test_decorator_that_catches_each_error_lets_a_replay_pass(service: Any, libr
     def post(self: object, name: str) -> object:
         try:
             return token_required(writing(service, (7, 201)))(self, name)
-        except Exception:
+        except BaseException:
             return "invalid token", 401
 
     serve(service, library, post)
@@ -145,16 +145,17 @@ def test_data_that_cannot_be_rendered_is_a_failure(
     assert len(effects()) == rows
 
 
-def test_method_runs_again_after_a_conflict(start: Method, library: Any) -> None:
+def test_one_transaction_commits_before_a_lock_above_it_ends(start: Method, library: Any) -> None:
     service = start_flask(start, atomic=True)
-    statements = iter([fail_with("serialization_failure"), insert("order")])
+    visible: list[int] = []
 
     def post(self: object, name: str) -> object:
-        service.execute(next(statements))
-        return 7, 201
+        result = token_required(writing(service, ({"id": 7}, 201)))(self, name)
+        visible.append(len(effects()))
+        return result
 
-    serve(service, library, token_required(post))
-    assert (service.post(headers=ADA).status, effects()) == (201, ["order"])
+    serve(service, library, post)
+    assert (service.post(headers=ADA).status, visible) == (201, [1])
 
 
 def test_method_can_have_steps_and_hooks(service: Any, library: Any) -> None:
@@ -169,10 +170,3 @@ def test_method_can_have_steps_and_hooks(service: Any, library: Any) -> None:
     key = new_key()
     assert [service.post(key, headers=ADA).is_replay for _ in range(2)] == [False, True]
     assert (effects(), hooks) == (["pay"], ["a"])
-
-
-def test_transaction_of_a_visitor_keeps_the_response(start: Method, library: Any) -> None:
-    service = start("flask", transaction_without_key=True)
-    serve(service, library, idempotent(lambda _: None)(writing(service, (7, 201))))
-    response = service.post()
-    assert (response.status, json.loads(response.text), len(effects())) == (201, 7, 1)

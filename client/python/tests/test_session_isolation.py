@@ -55,7 +55,7 @@ def test_session_with_a_stricter_level_than_the_request_is_refused(
     service, session = with_open_session(start, kind, way(level))
     service.handle(lambda context: write_level(session))
     assert (service.post().status, effects()) == (500, [])
-    assert "Set isolation_level in create_engine()" in caplog.text
+    assert "stricter isolation level" in caplog.text and "atomic: False" in caplog.text
 
 
 def test_catching_the_refusal_does_not_hide_it(start: Start) -> None:
@@ -111,3 +111,19 @@ def test_session_keeps_its_level_between_steps(start: Start, way: Callable[[str]
         return Response(201, text=" ".join(levels))
 
     assert service.post().text == "serializable serializable"
+
+
+def test_level_from_before_a_step_leaves_later_transactions_alone(start: Start) -> None:
+    service, session = with_open_session(start, "flask", option("REPEATABLE READ"))
+    show = text("SHOW transaction_isolation")
+
+    @service.handle_in_steps
+    def handler(context: Any) -> Response:
+        context.step("reserve", lambda: context.write("reserve"))
+        session.commit()
+        option("SERIALIZABLE")(session)
+        chosen = session.execute(show).scalar()
+        session.commit()
+        return Response(201, text=f"{chosen}, {session.execute(show).scalar()}")
+
+    assert service.post().text == "serializable, read committed"

@@ -3,7 +3,7 @@
 A method of a resource returns data, such as a model. Only the code above the decorator makes a
 response of that data: marshal_with(), and the representations of the resource and of its Api. So
 the decorator claims the key and suspends the exchange, which goes on when the whole view has
-returned.
+returned. That suits only own commits, because one transaction would commit too late.
 """
 
 import types
@@ -23,13 +23,10 @@ def is_resource(view: object) -> bool:
 
 
 class _EarlyResponse(BaseException):
-    """Carries a replay or a refusal past the decorators that would take it for the method's data.
+    """Skips the decorators that would take a replay or a refusal for the method's data.
 
     It is no Exception, because decorators that authenticate often turn each Exception into a 401.
     """
-
-    def __init__(self, response: flask.Response) -> None:
-        self.response = response
 
 
 class ResourceView:
@@ -38,36 +35,31 @@ class ResourceView:
     def __init__(self, view: Callable[[], ResponseReturnValue]) -> None:
         self._view = view
         self._exchange: Responding | None = None
-
-    @property
-    def has_exchange(self) -> bool:
-        return self._exchange is not None
+        self._early_response: flask.Response | None = None
 
     def run(self) -> ResponseReturnValue:
         """Runs the view, and finishes an exchange that the decorator has begun meanwhile."""
         try:
             result = self._view()
-        except _EarlyResponse as early:
-            return early.response
         except BaseException as error:
+            if self._early_response is not None:
+                return self._early_response
             if self._exchange is None:
                 raise
             return _finish(self._exchange.throw, error)
+        if self._early_response is not None:  # a bare "except:" has caught our exception
+            return self._early_response
         return result if self._exchange is None else _finish(self._exchange.send, result)
 
     def begin_exchange(self, respond: Callable[[Dispatch], Responding]) -> None:
         """Returns when the method has to run. If it must not run, this leaves the view."""
-        exchange = respond(self._dispatch)
+        exchange = respond(_result_of_running_view)
         try:
             exchange.send(None)
         except StopIteration as end:
-            raise _EarlyResponse(end.value) from None
+            self._early_response = end.value
+            raise _EarlyResponse from None
         self._exchange = exchange
-
-    async def _dispatch(self) -> ResponseReturnValue:
-        if self.has_exchange:  # another attempt, after a conflict
-            return self._view()
-        return await _result_of_running_view()
 
 
 @types.coroutine

@@ -18,7 +18,8 @@ from typing import Any
 
 from pg_idempotency._base.log import warn_once
 from pg_idempotency._sql.sql_text import ONLY_CALLS, Writes, text_of
-from pg_idempotency._transaction.local_state import STRICT_LEVELS, level_of_options, level_set_by
+from pg_idempotency._transaction.local_state import STRICT_LEVELS, is_stricter, level_of_options
+from pg_idempotency._transaction.local_state import level_set_by
 
 MAY_SET = re.compile(r"\b(RE)?SET\b|set_config", re.IGNORECASE)  # quicker than reading the SQL
 UNKNOWN_FUNCTION = (
@@ -142,7 +143,12 @@ def interrupted_level(session: Any, connection: Any) -> str | None:
 
 def restore_level(session: Any, connection: Any) -> None:
     """Call this first when a session begins a transaction of its own."""
-    if level := interrupted_level(session, connection):
+    settings = _interrupted_settings(session, connection)
+    if settings is None:
+        return
+    level, settings.level = settings.strict_level, None  # later transactions choose their own
+    chosen = level_of_options(connection.get_execution_options())
+    if level is not None and (chosen not in STRICT_LEVELS or is_stricter(level, chosen)):
         connection.exec_driver_sql(f"SET TRANSACTION ISOLATION LEVEL {level}").close()
 
 

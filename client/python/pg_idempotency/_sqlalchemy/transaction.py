@@ -54,8 +54,7 @@ OPEN_SESSION = (
     "or give the route the rule atomic: False."
 )
 STRICTER_SESSION = (
-    "The handler uses a session that began with a stricter isolation level than the request has. "
-    "Set isolation_level in create_engine(), or give the route the rule atomic: False."
+    "The handler uses a session that began with a stricter isolation level than the request has."
 )
 COMMIT_OF_CALLER = (
     "the function below the decorator idempotent left writes without a commit. Put idempotent "
