@@ -142,9 +142,9 @@ func TestGormSellsASeatToOneOfTwoBuyers(t *testing.T) {
 		}
 		s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
 			err := db.InTx(r, func(tx *sql.Tx) error {
-				session := orm.Session(&gorm.Session{Context: r.Context(), SkipDefaultTransaction: true})
-				session.Statement.ConnPool = idempotency.Nested[gorm.ConnPool](tx)
-				return session.Transaction(sell, &sql.TxOptions{Isolation: sql.LevelSerializable})
+				session := orm.WithContext(r.Context())
+				session.Statement.ConnPool = tx
+				return session.Transaction(sell)
 			})
 			if err != nil {
 				w.WriteHeader(http.StatusServiceUnavailable)

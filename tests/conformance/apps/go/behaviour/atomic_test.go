@@ -130,8 +130,8 @@ func withGorm(t *testing.T, w *wire) (idempotency.Database, placeOrder) {
 	db := idempotency.SQL(w.openPgx(t), nil)
 	return db, func(r *http.Request, sku string) error {
 		return db.InTx(r, func(tx *sql.Tx) error {
-			session := orm.Session(&gorm.Session{Context: r.Context(), SkipDefaultTransaction: true})
-			session.Statement.ConnPool = idempotency.Nested[gorm.ConnPool](tx)
+			session := orm.WithContext(r.Context())
+			session.Statement.ConnPool = tx
 			return session.Create(&Order{SKU: sku}).Error
 		})
 	}
