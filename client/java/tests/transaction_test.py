@@ -87,6 +87,7 @@ def test_round_trips(service: Service, t: Trial) -> None:
         ("refused", 400, []),
         ("missing", 404, []),
         ("duplicate", 409, []),
+        ("error_page", 409, []),
         ("checked", 500, []),
         ("caught_exception", 500, []),
         ("caught_sql", 500, []),
@@ -124,6 +125,12 @@ def test_fallback_writes_once(t: Trial, how: str, statement: str) -> None:
         assert (first.status < 300, take_items(t)) == (True, ["queued"])
     expect_replay(surrounded(t, how), first)
     assert take_items(t) == []
+
+
+def test_handler_on_another_thread_marks_its_commit(t: Trial) -> None:
+    assert surrounded(t, "late_thread").status == 500
+    expect_problem(surrounded(t, "late_thread"), 409, "outcome_unknown")
+    assert take_items(t) == ["order"]
 
 
 def test_200_that_reports_a_deadlock_is_not_stored(t: Trial) -> None:

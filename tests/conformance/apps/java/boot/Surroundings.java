@@ -131,6 +131,10 @@ class Surroundings {
 
   private Object fallBack(MethodInvocation call) throws Throwable {
     String how = (String) call.getArguments()[0];
+    if (how.equals("late_thread")) {
+      proceedOnAnotherThread(call);
+      throw new IllegalStateException("The time limit has passed.");
+    }
     try {
       return call.proceed();
     } catch (RuntimeException error) {
@@ -139,6 +143,18 @@ class Surroundings {
       }
       return queue(how);
     }
+  }
+
+  private static void proceedOnAnotherThread(MethodInvocation call) {
+    Runnable handler =
+        () -> {
+          try {
+            call.proceed();
+          } catch (Throwable error) {
+            throw new IllegalStateException(error);
+          }
+        };
+    CompletableFuture.runAsync(handler).join();
   }
 
   @ExceptionHandler({DuplicateKeyException.class, PessimisticLockingFailureException.class})

@@ -23,6 +23,7 @@ import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.support.*;
 import org.springframework.web.bind.annotation.*;
 import org.springframework.web.server.ResponseStatusException;
+import org.springframework.web.servlet.ModelAndView;
 import org.springframework.web.servlet.view.RedirectView;
 import pgidempotency.spring.IdempotentTransaction;
 
@@ -148,6 +149,11 @@ class Traps {
     }
     switch (trap) {
       case "renamed" -> item.name = "renamed";
+      case "error_page" -> {
+        var page = new ModelAndView((_, _, response) -> response.getWriter().print("refused"));
+        page.setStatus(HttpStatus.CONFLICT);
+        return page;
+      }
       case "duplicate" -> items.add("order");
       case "caught_exception" -> ignoreFailure(items::fail);
       case "caught_sql" -> catchSqlError();

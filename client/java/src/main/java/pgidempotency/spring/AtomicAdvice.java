@@ -4,6 +4,7 @@ import java.sql.Connection;
 import java.util.HashSet;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.http.ProblemDetail;
@@ -17,6 +18,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import org.springframework.web.ErrorResponse;
 import org.springframework.web.context.request.RequestContextHolder;
 import org.springframework.web.context.request.ServletRequestAttributes;
+import org.springframework.web.servlet.ModelAndView;
 import pgidempotency.internal.Mark;
 
 /** Rolls an annotated handler back after an error, and otherwise adds the mark to its commit. */
@@ -37,6 +39,8 @@ final class AtomicAdvice {
     if (mark == null || isInHandler.get()) {
       return call.proceed();
     }
+    // An aspect may run the handler on another thread, which does not know the request.
+    ((ProxyMethodInvocation) call).setUserAttribute(Mark.ATTRIBUTE, mark);
     try {
       Object result = call.proceed();
       if (!isError(result)) {
@@ -55,7 +59,7 @@ final class AtomicAdvice {
       return call.proceed();
     }
     TransactionStatus status = TransactionAspectSupport.currentTransactionStatus();
-    Mark mark = markOfRequest();
+    Mark mark = (Mark) ((ProxyMethodInvocation) call).getUserAttribute(Mark.ATTRIBUTE);
     Connection connection = mark == null ? null : connectionOfTransaction();
     boolean isRetriedInside =
         TransactionSynchronizationManager.getSynchronizations().contains(HANDLER_HAS_FAILED);
@@ -150,6 +154,9 @@ final class AtomicAdvice {
   private static boolean isError(Object result) {
     if (result instanceof ResponseEntity<?> entity) {
       return entity.getStatusCode().isError();
+    }
+    if (result instanceof ModelAndView page && page.getStatus() != null) {
+      return page.getStatus().isError();
     }
     if (result instanceof ProblemDetail || result instanceof ErrorResponse) {
       return true;
