@@ -33,11 +33,11 @@ bool is_conflict(std::string_view sqlstate) {
     return sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
 }
 
-/// Whether the SQLSTATE is an error that may be gone when the client retries. If a handler responds with an error after
-/// such a failure, its response is not stored.
+/// Whether the SQLSTATE is an error that may be gone when the client retries, as in idempotency_has_temporary_error. If
+/// a handler responds with an error after such a failure, its response is not stored.
 bool is_temporary(std::string_view sqlstate) {
-    return sqlstate.starts_with("08") || sqlstate.starts_with("53") || sqlstate.starts_with("57") ||
-           sqlstate == "25006" || sqlstate == sqlstate::request_in_progress;
+    return is_conflict(sqlstate) || sqlstate.starts_with("08") || sqlstate.starts_with("53") ||
+           sqlstate.starts_with("57") || sqlstate == "25006" || sqlstate == sqlstate::request_in_progress;
 }
 
 int status_of(const Members& response) {
@@ -72,6 +72,7 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
     given.is_redirect = is_redirect(given.status, *given.headers);
     given.is_secret = response.boolean("secret");
     given.has_effect = response.boolean("has_effect") || claim.boolean("has_steps");
+    given.is_of_existing_handler = claim.boolean("existing_handler");
     given.resource_id = response.uuid("resource_id");
     if (!given.headers->contains("Location") || !given.is_secret) {
         given.location = claim.string("location").value_or("");
@@ -109,15 +110,14 @@ void forbid_writes() {
 
 /// Stores a row with the request's fingerprint and STATUS_IN_STEPS, but no response. From then on the key is "bound":
 /// only a request with the same fingerprint can claim it.
-/// @param is_form whether the key comes from a form, in which case the request may replace a draft
 /// @return a claim with Outcome::started if the key is now bound to this request, by this call or an earlier one
-Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form) {
+Claim bind_to_steps(const KeyTable& table, const Request& request, bool may_replace_draft) {
     const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
     if (row && row->is_in_steps() && row->same_request && row->expires_at > request.called_at) {
         return {Outcome::started, {}, row->expires_at};
     }
     Claim result = claim(table, request);
-    if (result.outcome == Outcome::reuse && is_form) {
+    if (result.outcome == Outcome::reuse && may_replace_draft) {
         result = labels::claim_over_draft(table, request).claim;
     }
     if (result.outcome == Outcome::started) {
@@ -127,13 +127,13 @@ Claim bind_to_steps(const KeyTable& table, const Request& request, bool is_form)
 }
 
 /// Calls bind_to_steps() with the key that idempotency_open has given the request, which differs after a redirect.
-Claim bind_after_redirects(const KeyTable& table, Request request, bool is_form) {
-    Claim result = bind_to_steps(table, request, is_form);
+Claim bind_after_redirects(const KeyTable& table, Request request, bool may_replace_draft) {
+    Claim result = bind_to_steps(table, request, may_replace_draft);
     const std::optional<Uuid> next_key =
         result.outcome == Outcome::started ? std::nullopt : redirects::follow(table.schema(), request);
     if (next_key) {
         request.key = *next_key;
-        result = bind_to_steps(table, request, is_form);
+        result = bind_to_steps(table, request, may_replace_draft);
         redirects::keep(table.schema(), request);
     }
     return result;
@@ -151,12 +151,14 @@ public:
           started_(started_row(principal_id_, key_)),
           is_undone_(response.boolean("undone")) {}
 
-    [[nodiscard]] Next after_handler(const HandlerResponse& given) const {
+    [[nodiscard]] Next after_handler(HandlerResponse given) const {
+        const std::vector<std::string_view> sqlstates = response_.strings("sqlstates");
         if (given.succeeds()) {
             require_effect();
+            given.reports_failure = given.is_of_existing_handler && std::ranges::any_of(sqlstates, is_temporary) &&
+                                    !given.has_effect && !has_written();
             return store(given);
         }
-        const std::vector<std::string_view> sqlstates = response_.strings("sqlstates");
         if (std::ranges::any_of(sqlstates, is_conflict)) {
             return {"again"};
         }
@@ -204,15 +206,16 @@ private:
     /// Collects what labels::end_form() needs.
     /// @return nothing if the response can neither become a draft nor restore one
     [[nodiscard]] std::optional<labels::FormSuccess> form_success(const HandlerResponse& given) const {
-        if (!claim_.boolean("is_form") || claim_.boolean("has_steps") || claim_.string("step_key")) {
+        if (!labels::concerns_drafts(claim_, given) || claim_.boolean("has_steps")) {
             return std::nullopt;
         }
         const std::optional<std::string_view> replaced_draft = claim_.string("replaced_draft");
-        if (given.is_redirect && !replaced_draft) {
-            return std::nullopt;
-        }
-        return labels::FormSuccess{given.status, claim_.boolean("by_script"), given.has_effect || has_written(),
-                                   replaced_draft};
+        // Most redirects follow a write, so they get the faster test, which also counts a write that was rolled back.
+        const bool has_effect =
+            given.has_effect || (given.is_redirect && !replaced_draft
+                                     ? effect::was_attempted(started_, schema_of(function_))
+                                     : has_written());
+        return labels::FormSuccess{given.status, claim_.boolean("by_script"), has_effect, replaced_draft};
     }
 
     /// Stores a row under the key of the HTTP request, so that a request with another fingerprint cannot use that key.
@@ -222,9 +225,10 @@ private:
     [[nodiscard]] std::optional<HttpResponse> bind_request() const {
         const Request request = request_of(claim_, principal_id_, claim_.required_uuid("key"));
         const std::string_view correlation_id = claim_.string("correlation_id").value_or("");
+        const bool may_replace_draft = claim_.boolean("is_form") || claim_.boolean("existing_handler");
         try {
             const Claim bound = pg::in_subtransaction(
-                [&] { return bind_after_redirects(KeyTable(function_), request, claim_.boolean("is_form")); });
+                [&] { return bind_after_redirects(KeyTable(function_), request, may_replace_draft); });
             return response_to(bound, claim_.string("location").value_or(""), correlation_id);
         } catch (const pg::ServerError& error) {
             if (error.sqlstate() == ERRCODE_FOREIGN_KEY_VIOLATION) {

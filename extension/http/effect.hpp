@@ -1,5 +1,5 @@
 // Finds out whether a handler has had an effect since its key was claimed. An effect is a write or a NOTIFY.
-// An HTML page or a redirect is stored only after an effect, and otherwise leaves the key free.
+// An HTML page or a redirect spends its key only after an effect.
 #pragma once
 
 #include "keys/key_table.hpp"

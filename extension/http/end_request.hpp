@@ -21,6 +21,10 @@ struct HandlerResponse {
     bool is_secret = false;
     bool has_effect = false;       ///< whether the handler had an effect outside of this transaction, such as a step
     bool is_final_anyway = false;  ///< set if idempotency_end_attempt says to store the response, whatever its status
+    /// Whether the handler was not written for a key, so that it may have an effect that we cannot see, such as an email.
+    bool is_of_existing_handler = false;
+    /// Set for a success that follows a temporary error and has no effect. GraphQL reports errors in that way.
+    bool reports_failure = false;
     std::optional<Uuid> resource_id;
     std::string_view location;   ///< the template for the Location of a 201, such as /orders/{resource_id}
     std::optional<Datum> claim;  ///< jsonb, if the response comes from idempotency_close
@@ -48,9 +52,9 @@ struct End {
     std::optional<Datum> new_body;  ///< text to send in place of the handler's body, so that it matches a replay
 };
 
-/// Ends a request whose key this transaction has claimed. A final response is stored. But if the handler had no effect
-/// and responds with an HTML page or a redirect, the key's row is deleted instead. If the response is not final, the
-/// key stays in progress, and the caller has to roll back.
+/// Ends a request whose key this transaction has claimed. A final response is stored. The key's row is deleted
+/// instead after a success that reports a failure, and after an HTML page or a redirect that surely had no effect. If
+/// the response is not final, the key stays in progress, and the caller has to roll back.
 /// @param function the OID of any function of the extension
 [[nodiscard]] End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given);
 

@@ -21,7 +21,7 @@ bool is_of_other_kind(const char* schema, const Uuid& principal_id, const Uuid& 
 
 struct Taken {
     bool was_draft = false;
-    std::optional<std::string> draft = {};  ///< the deleted row, or nothing if a concurrent request was faster
+    std::optional<std::string> draft = {};  ///< the deleted row, if it is worth restoring
 };
 
 Taken take_draft(const char* schema, const Request& request) {
@@ -70,7 +70,18 @@ FormClaim claim_over_draft(const KeyTable& table, const Request& request) {
     }
 }
 
+bool concerns_drafts(const Members& claim, const HandlerResponse& given) {
+    if (!given.succeeds() || claim.string("step_key")) {
+        return false;
+    }
+    return claim.boolean("is_form") || claim.string("replaced_draft") ||
+           (claim.boolean("existing_handler") && (given.is_redirect || given.is_page()));
+}
+
 void end_form(const char* schema, const Uuid& principal_id, const Uuid& key, const FormSuccess& success) {
+    if (success.has_effect && !success.by_script) {
+        return;  // the function would do nothing, which is not worth a statement
+    }
     static pg::Statement statement("SELECT %s.idempotency_end_form($1, $2, $3, $4, $5, $6, $7)");
     const pg::Spi spi;
     const std::optional<Datum> draft =

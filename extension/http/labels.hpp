@@ -1,6 +1,6 @@
 // Labels, which are prefixes of the column action in idempotency_keys. "(header) " says that a client chose the row's
-// key, so that a step with the same key does not mistake the row for its own. "(draft) " is on the response to a form's
-// preview or autosave, which a later request of that form may replace.
+// key, so that a step with the same key does not mistake the row for its own. "(draft) " is on the response to a preview,
+// an autosave or a rejected form, which a changed request with that key may replace.
 // sql/requests/labels.sql has the rules.
 #pragma once
 
@@ -8,6 +8,8 @@
 #include <string>
 #include <string_view>
 
+#include "http/end_request.hpp"
+#include "json/json_argument.hpp"
 #include "keys/begin.hpp"
 
 namespace idempotency::labels {
@@ -36,11 +38,15 @@ struct FormClaim {
     std::optional<std::string> replaced_draft = {};  ///< the deleted draft as JSON, which end_form() may restore
 };
 
-/// Claims the key of a form again, after a first claim has returned Outcome::reuse. If the stored row is a draft, this
+/// Claims a key again, after a first claim has returned Outcome::reuse. If the stored row is a draft, this
 /// function deletes the draft, so that the request gets the key.
 [[nodiscard]] FormClaim claim_over_draft(const KeyTable& table, const Request& request);
 
-/// What end_form() needs to know about a successful response to a form that has no steps.
+/// Whether a response could become a draft, or bring back the draft that its request has replaced.
+/// @param claim what idempotency_open has returned for the request
+[[nodiscard]] bool concerns_drafts(const Members& claim, const HandlerResponse& given);
+
+/// What end_form() needs to know about a successful response.
 struct FormSuccess {
     int status;
     bool by_script;
@@ -49,7 +55,8 @@ struct FormSuccess {
 };
 
 /// Finishes the row of a form after its response was stored. If the request has replaced a draft but had no effect,
-/// that draft is restored. Otherwise a 2xx becomes a draft if a script sent the form, or if the request had no effect.
+/// that draft is restored. Otherwise the row becomes a draft if the request had no effect, or if a script has sent the
+/// form and gets a 2xx.
 void end_form(const char* schema, const Uuid& principal_id, const Uuid& key, const FormSuccess& success);
 
 }  // namespace idempotency::labels

@@ -20,7 +20,7 @@ DECLARE
   characters_per_response constant integer := 65536;
   stored_bytes_per_response constant integer := 262144;
   table_bytes_to_read constant integer := 64 * 1024 * 1024;
-  labels constant text := '^(?:[(](?:settled|header|draft)[)] )+';
+  labels constant text := '^(?:[(](?:settled|header|draft|no effect)[)] )+';
   -- The path in an action can itself contain a token, so we hide each segment that could be an id,
   -- except for a version such as "v1".
   an_id constant text := '/(?!v[0-9]+(?:[/ ]|$))(?:[^/ ]*[0-9][^/ ]*|[^/ ]{20,})';

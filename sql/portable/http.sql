@@ -53,7 +53,7 @@ BEGIN
 
   IF @extschema@.idempotency_is_uuid(bare)
     AND bare <> '00000000-0000-0000-0000-000000000000'
-    AND (format <> 'uuidv7'
+    AND (format IN ('uuid', 'text')
       OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
   THEN
     RETURN bare::uuid;

@@ -27,9 +27,9 @@ BEGIN
       key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'::text));
       detail := format('The header Idempotency-Key must be %s.',
         CASE key_format
-          WHEN 'uuidv7' THEN 'one UUID of version 7'
+          WHEN 'text' THEN '1 to 255 visible characters'
           WHEN 'uuid' THEN 'one UUID'
-          ELSE '1 to 255 visible characters'
+          ELSE 'one UUID of version 7'
         END);
       errors := json_build_array(row_to_json(e))
       FROM (

@@ -9,7 +9,7 @@ CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "@ver
 CREATE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
-  defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
+  defaults jsonb := '{"key_ttl": "1d", "key_format": "auto", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
     "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min",
     "bookkeeping_tables": "", "unknown_outcome_ttl": "never"}';
   value text := nullif(current_setting(setting, true), '');
@@ -35,7 +35,7 @@ BEGIN
     CASE name
       WHEN 'key_format' THEN
         value := lower(value COLLATE "C");
-        is_valid := value IN ('uuidv7', 'uuid', 'text');
+        is_valid := value IN ('auto', 'uuidv7', 'uuid', 'text');
       WHEN 'cleanup_batch_size' THEN is_valid := value::integer > 0;
       WHEN 'reuse_status' THEN is_valid := value IN ('422', '409');
       WHEN 'error_url' THEN is_valid := value ~ '^[^[:space:]]+$';
@@ -62,7 +62,7 @@ BEGIN
   END;
   IF NOT is_valid THEN
     RAISE invalid_parameter_value USING MESSAGE = format('invalid value for the setting %s: "%s"', setting, coalesce(current_setting(setting, true), value)),
-      DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
+      DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'auto, uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
         WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries' WHEN 'unknown_outcome_ttl' THEN 'never, or a duration of at least one day'

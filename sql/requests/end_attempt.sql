@@ -53,11 +53,21 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_find_key(regclass, jsonb) IS
 'Internal: what has become of a key that no longer belongs to its attempt.';
 
+CREATE FUNCTION @extschema@.idempotency_has_temporary_error(response jsonb)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN response
+  @? '$.sqlstates[*] ? (@ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
+
+COMMENT ON FUNCTION @extschema@.idempotency_has_temporary_error(jsonb) IS
+'Internal: whether a handler has met an error of the database that a retry may not meet.';
+
 -- key_state is marked or unmarked if the attempt still holds its key, and otherwise a result of
 -- idempotency_find_key. kind classifies the response, which matters if the handler had no effect:
 --
 --   success         a 2xx other than an HTML page, which is stored
---   page            an HTML page with a 2xx, or a redirect; neither is stored
+--   page            an HTML page with a 2xx, or a redirect; stored only for an existing handler,
+--                   which may have sent an email
 --   final_error     an error that is stored, unless the key comes from a form
 --   other           any other error, which is not stored
 --
@@ -152,13 +162,14 @@ BEGIN
 
   -- From here on, the handler has had no effect. It can report a temporary error of the database
   -- even with a 200, as GraphQL does.
-  ELSIF has_failed OR mark_was_refused OR response @? '$.sqlstates[*] ? (
-    @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")'
-  THEN
+  ELSIF has_failed OR mark_was_refused OR @extschema@.idempotency_has_temporary_error(response) THEN
     reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
     change := 'keep_unmarked';
 
-  ELSIF can_be_stored AND (kind = 'success' OR kind = 'final_error' AND NOT claim ? 'is_form') THEN
+  ELSIF can_be_stored AND (kind = 'success'
+    OR kind = 'page' AND claim ? 'existing_handler'
+    OR kind = 'final_error' AND NOT claim ? 'is_form')
+  THEN
     reply := 'store';
 
   ELSIF status < 400 OR claim ? 'replaced_draft' THEN

@@ -1,9 +1,11 @@
 -- Handles rows of idempotency_keys that are not simply the response to one request. Such a row has
 -- a label before its action, because the table cannot get another column:
 --
---   (header)   the client has chosen a key that could be that of a step
---   (draft)    the response to a preview or an autosave, which does not spend the key of its form
---   (settled)  the response that an operator has given to a request whose outcome was unknown
+--   (header)     the client has chosen a key that could be that of a step
+--   (draft)      a response that does not spend its key, such as that to a preview, an autosave or
+--                a rejected form: the same request replays it, and a changed request runs
+--   (no effect)  follows (draft) if we saw no effect of that request
+--   (settled)    the response that an operator has given to a request whose outcome was unknown
 --
 -- The extension and the SQL-only installation share these functions, which run with the privileges
 -- of the calling role.
@@ -15,7 +17,7 @@ LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  labels text := '^([(](header|draft|settled)[)] )+';
+  labels text := '^([(](header|draft|no effect|settled)[)] )+';
   stored text;
   fingerprint bytea;
   has_request boolean;
@@ -61,8 +63,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind(regclass, uuid, uui
 'which can happen because a client can compute the key of a step.';
 
 -- Deletes the draft with this key so that a changed form can claim the key, and returns the deleted
--- row as JSON in draft. If was_draft is true and draft is null, nothing was deleted: the draft has
--- the same fingerprint, or a concurrent request has deleted it first.
+-- row as JSON in draft, so that it can be restored. A draft without an effect is not returned,
+-- because the next request is more likely to be repeated than the one that it has corrected. Nor is
+-- one that has the same fingerprint, or that a concurrent request has deleted first.
 CREATE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -86,7 +89,7 @@ BEGIN
       expires_at$query$, keys, is_draft)
   INTO taken
   USING principal, id, fingerprint;
-  IF taken.action IS NOT NULL THEN
+  IF NOT starts_with(taken.action, '(draft) (no effect) ') THEN
     -- The body goes into the draft as a string. Otherwise a body that is the JSON value null and a
     -- missing body (SQL NULL) would look the same.
     draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
@@ -124,12 +127,12 @@ BEGIN
     USING principal, id, replaced_draft::json;
   -- Label the row as a draft, so that the form can use its key again. We do that if a script has
   -- sent the form, because the person still sees that form, or if the request had no effect.
-  ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
+  ELSIF status < 300 AND by_script OR NOT has_effect THEN
     EXECUTE format($query$
       UPDATE %s
-      SET action = '(draft) ' || action
+      SET action = $3 || action
       WHERE principal_id = $1 AND key = $2$query$, keys)
-    USING principal, id;
+    USING principal, id, CASE WHEN has_effect THEN '(draft) ' ELSE '(draft) (no effect) ' END;
   END IF;
 END
 $$;

@@ -146,6 +146,8 @@ class Generator(random.Random):
         usual = {"step": self.choice(["reserve", "charge"]), "location": "/orders/{resource_id}"}
         needed = {"user": PRINCIPAL, "key": key, "action": "a", "fingerprint": self.fingerprint()}
         form = {"form_keys": [key], "by_script": self.random() < 0.7}
+        if self.random() < 0.4:
+            needed |= {"existing_handler": True}
         if self.random() < 0.3:
             needed |= {**form, "fingerprint": self.choice("abc") * 64}
         return self.spoiled({**needed, **self.some(options, 0.07), **self.some(usual, 0.25)})

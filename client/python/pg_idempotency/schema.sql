@@ -1430,7 +1430,7 @@ CREATE DOMAIN @extschema@.idempotency_installed_version AS text CONSTRAINT "2.0"
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_setting(name text) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   setting text := 'idempotency.' || name;
-  defaults jsonb := '{"key_ttl": "1d", "key_format": "uuidv7", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
+  defaults jsonb := '{"key_ttl": "1d", "key_format": "auto", "wait_timeout": "10s", "cleanup_interval": "5min", "cleanup_batch_size": "1000", "response_limit": "64MB",
     "reuse_status": "422", "error_url": "about:blank", "jsonb_limit": "off", "refuse_late_retries": "off", "takeover_after": "5min", "idle_timeout": "30min",
     "bookkeeping_tables": "", "unknown_outcome_ttl": "never"}';
   value text := nullif(current_setting(setting, true), '');
@@ -1456,7 +1456,7 @@ BEGIN
     CASE name
       WHEN 'key_format' THEN
         value := lower(value COLLATE "C");
-        is_valid := value IN ('uuidv7', 'uuid', 'text');
+        is_valid := value IN ('auto', 'uuidv7', 'uuid', 'text');
       WHEN 'cleanup_batch_size' THEN is_valid := value::integer > 0;
       WHEN 'reuse_status' THEN is_valid := value IN ('422', '409');
       WHEN 'error_url' THEN is_valid := value ~ '^[^[:space:]]+$';
@@ -1483,7 +1483,7 @@ BEGIN
   END;
   IF NOT is_valid THEN
     RAISE invalid_parameter_value USING MESSAGE = format('invalid value for the setting %s: "%s"', setting, coalesce(current_setting(setting, true), value)),
-      DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
+      DETAIL = format('It must be %s.', CASE name WHEN 'key_format' THEN 'auto, uuidv7, uuid or text' WHEN 'cleanup_batch_size' THEN 'a positive number'
         WHEN 'reuse_status' THEN '422 or 409' WHEN 'error_url' THEN 'a URL, such as https://example.com/errors#{code}'
         WHEN 'jsonb_limit' THEN 'off, or a size below 2 GB, such as 8kB' WHEN 'refuse_late_retries' THEN 'on or off' WHEN 'idle_timeout' THEN 'off, or a duration, such as 2 hours'
         WHEN 'bookkeeping_tables' THEN 'a list of tables, such as audit_log, cache.entries' WHEN 'unknown_outcome_ttl' THEN 'never, or a duration of at least one day'
@@ -2425,7 +2425,7 @@ DECLARE
   characters_per_response constant integer := 65536;
   stored_bytes_per_response constant integer := 262144;
   table_bytes_to_read constant integer := 64 * 1024 * 1024;
-  labels constant text := '^(?:[(](?:settled|header|draft)[)] )+';
+  labels constant text := '^(?:[(](?:settled|header|draft|no effect)[)] )+';
   -- The path in an action can itself contain a token, so we hide each segment that could be an id,
   -- except for a version such as "v1".
   an_id constant text := '/(?!v[0-9]+(?:[/ ]|$))(?:[^/ ]*[0-9][^/ ]*|[^/ ]{20,})';
@@ -2863,7 +2863,7 @@ BEGIN
   claim := @extschema@.idempotency_claim(
     principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval,
     (given ->> 'at')::timestamptz, true, id);
-  IF claim.outcome = 'reuse' AND given ? 'is_form' THEN
+  IF claim.outcome = 'reuse' AND given ?| '{is_form,existing_handler}' THEN
     claim := (@extschema@.idempotency_claim_over_draft(
       principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval,
       NULL::uuid)).claim;
@@ -3000,6 +3000,8 @@ DECLARE
   refusal @extschema@.idempotency_http_response;
   ending @extschema@.idempotency_ending;
   has_effect boolean;
+  is_page boolean;
+  reports_failure boolean;
   concerns_drafts boolean;
   earlier_principal text := current_setting('app.principal', true);
   ignored text;
@@ -3079,23 +3081,33 @@ BEGIN
     IF refusal.status IS NOT NULL THEN
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
-  ELSIF opened ? 'is_form' AND NOT opened ? 'has_steps' THEN
+  ELSIF opened ?| '{is_form,existing_handler}' AND NOT opened ? 'has_steps' THEN
+    is_page := status >= 300 OR @extschema@.idempotency_is_page(given);
+    -- GraphQL, for one, reports an error with a 200.
+    reports_failure :=
+      opened ? 'existing_handler' AND @extschema@.idempotency_has_temporary_error(response);
+    concerns_drafts := opened ? 'replaced_draft'
+      OR opened ? 'existing_handler' AND is_page
+      OR opened ? 'is_form' AND status < 300;
     -- Call idempotency_has_run_command only once: the function updates the key's row, so a second
-    -- call would always return true. idempotency_end makes that call for a page or a redirect,
-    -- unless we pass it the answer in has_effect.
-    IF opened ? 'replaced_draft'
-      OR status < 300 AND NOT opened ? 'by_script' AND NOT @extschema@.idempotency_is_page(given)
+    -- call would always return true. idempotency_end makes that call for the page of a handler that
+    -- was written for keys. Most redirects follow a write, so they are spared the slower test,
+    -- without which a write that was rolled back counts too.
+    IF reports_failure
+      OR concerns_drafts AND (NOT is_page OR opened ?| '{replaced_draft,existing_handler}')
     THEN
       has_effect := response @> '{"has_effect": true}'
-        OR @extschema@.idempotency_has_run_command(principal, id)
-          AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'::regclass);
+        OR @extschema@.idempotency_has_run_command(principal, id) AND (
+          status >= 300 AND NOT opened ? 'replaced_draft' AND NOT reports_failure
+          OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'::regclass));
     END IF;
-    concerns_drafts := has_effect IS NOT NULL OR status < 300 AND opened ? 'by_script';
   END IF;
 
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
-    has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
+    -- An existing handler may have an effect that we cannot see, such as an email.
+    has_effect IS TRUE OR opened ?| '{has_steps,existing_handler}'
+      OR response @> '{"has_effect": true}',
     resource_id, opened ->> 'location', NULL::timestamptz, opened);
   IF NOT ending.stored THEN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
@@ -3104,6 +3116,10 @@ BEGIN
   ELSIF response ? 'cookies' THEN
     PERFORM @extschema@.idempotency_store_cookies(
       '@extschema@.idempotency_keys'::regclass, principal, id, ending.headers, response);
+  END IF;
+  IF reports_failure AND NOT has_effect THEN
+    DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
+    ending.new_body := NULL;
   END IF;
   IF concerns_drafts THEN
     PERFORM @extschema@.idempotency_end_form(
@@ -3924,7 +3940,7 @@ BEGIN
 
   IF @extschema@.idempotency_is_uuid(bare)
     AND bare <> '00000000-0000-0000-0000-000000000000'
-    AND (format <> 'uuidv7'
+    AND (format IN ('uuid', 'text')
       OR substr(bare, 15, 1) = '7' AND strpos('89abAB', substr(bare, 20, 1)) > 0)
   THEN
     RETURN bare::uuid;
@@ -4563,6 +4579,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   user_id text := request ->> 'user';
+  is_existing_handler boolean := request @> '{"existing_handler": true}';
   is_guest boolean;
   guest text;
   principal uuid;
@@ -4591,13 +4608,14 @@ DECLARE
   earlier_principal text := current_setting('app.principal', true);
   ignored text;
 BEGIN
-  -- A shortcut: the usual request has only strings and two flags, which one expression can check.
+  -- A shortcut: the usual request has only strings and three flags, which one expression can check.
   IF (
     CASE jsonb_typeof(request) WHEN 'object' THEN
       request - '{user, key, key_format, action, fingerprint, location, correlation_id, tenant,
-        ttl, step, attempt}'::text[] <@ '{"create_principal": false, "mark_first": true}'
+        ttl, step, attempt}'::text[]
+        <@ '{"create_principal": false, "mark_first": true, "existing_handler": true}'
       AND (NOT request ? 'mark_first' OR request ->> 'attempt' IS NOT NULL)
-      AND NOT request - '{create_principal, mark_first}'::text[]
+      AND NOT request - '{create_principal, mark_first, existing_handler}'::text[]
         @? 'strict $.* ? (@.type() != "string" && @ != null)'
     END) IS NOT TRUE
   THEN
@@ -4620,6 +4638,7 @@ BEGIN
       "guest": "true or false",
       "replay_cookies": "true or false",
       "mark_first": "true or false",
+      "existing_handler": "true or false",
       "by_script": "true or false"}'::jsonb);
     IF request @> '{"mark_first": true}' AND request ->> 'attempt' IS NULL THEN
       PERFORM @extschema@.idempotency_refuse_member(
@@ -4630,9 +4649,9 @@ BEGIN
     IF request ->> 'at' IS NOT NULL THEN
       at := (request ->> 'at')::timestamptz;
       -- Attempts and drafts go by the server's clock.
-      IF form_key IS NOT NULL OR request ->> 'attempt' IS NOT NULL THEN
+      IF form_key IS NOT NULL OR request ->> 'attempt' IS NOT NULL OR is_existing_handler THEN
         PERFORM @extschema@.idempotency_refuse_member(
-          'request', 'at', 'left out for an attempt or a form');
+          'request', 'at', 'left out for an attempt, a form or an existing handler');
       END IF;
     END IF;
   END IF;
@@ -4663,13 +4682,17 @@ BEGIN
   given_key := coalesce(form_key, request ->> 'key', '');
   IF key_format NOT IN ('uuidv7', 'uuid', 'text') THEN
     PERFORM @extschema@.idempotency_refuse_member('request', 'key_format', 'uuidv7, uuid or text');
-  ELSIF key_format IS NOT NULL OR @extschema@.idempotency_setting_is('key_format', 'uuidv7') THEN
+  ELSIF key_format IS NOT NULL OR @extschema@.idempotency_setting_is('key_format', 'auto') THEN
     is_usual_key := @extschema@.idempotency_is_uuidv7(given_key);
   END IF;
   IF is_usual_key THEN
     key := given_key::uuid;
   ELSE
     key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'::text));
+    -- The clients of an existing application choose their keys, and hardly any SDK sends a UUIDv7.
+    IF key_format = 'auto' AND is_existing_handler THEN
+      key_format := 'text';
+    END IF;
     key := @extschema@.idempotency_key_of_header(given_key, key_format);
   END IF;
   IF is_guest AND key IS NOT NULL THEN
@@ -4753,7 +4776,9 @@ BEGIN
           checked.verdict, checked.first_status, request ->> 'correlation_id');
       END IF;
     END IF;
-    IF claim.outcome = 'reuse' AND form_key IS NOT NULL AND step_key IS NULL THEN
+    IF claim.outcome = 'reuse' AND (form_key IS NOT NULL OR is_existing_handler)
+      AND step_key IS NULL
+    THEN
       over_draft := @extschema@.idempotency_claim_over_draft(
         principal, key, action, fingerprint, ttl, attempt);
       claim := over_draft.claim;
@@ -4798,7 +4823,9 @@ BEGIN
   -- xid and created_at tell this claim from every other one.
   opened := format('{"principal_id": "%s", "key": "%s", "xid": "%s", "created_at": %s}',
     principal, key, pg_current_xact_id(), to_json(claim.created_at));
-  IF request ?| '{location,step,form_keys,attempt,create_principal}' OR claim.has_steps THEN
+  IF request ?| '{location,step,form_keys,attempt,create_principal,existing_handler}'
+    OR claim.has_steps
+  THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
       request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt)
       || CASE WHEN attempt IS NULL THEN '{}' ELSE jsonb_build_object('action', action) END;
@@ -4821,6 +4848,7 @@ DECLARE
   members jsonb := jsonb_build_object(
     'location', request -> 'location',
     'is_form', nullif(is_form, false),
+    'existing_handler', nullif(request -> 'existing_handler', 'false'),
     'has_steps', has_steps,
     'by_script', nullif(is_form AND request -> 'by_script' = 'true', false),
     'create_principal',
@@ -5166,7 +5194,9 @@ BEGIN
   ELSIF response ? 'cookies' THEN
     PERFORM @extschema@.idempotency_store_cookies(keys, principal, id, ending.headers, response);
   END IF;
-  IF claim ? 'is_form' AND is_success THEN
+  IF is_success AND claim ?| '{is_form,replaced_draft}'
+    OR kind = 'page' AND claim ? 'existing_handler'
+  THEN
     PERFORM @extschema@.idempotency_end_form(keys, principal, id, status,
       claim ? 'by_script', has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps',
       claim ->> 'replaced_draft');
@@ -5404,9 +5434,9 @@ BEGIN
       key_format := coalesce(key_format, @extschema@.idempotency_setting('key_format'::text));
       detail := format('The header Idempotency-Key must be %s.',
         CASE key_format
-          WHEN 'uuidv7' THEN 'one UUID of version 7'
+          WHEN 'text' THEN '1 to 255 visible characters'
           WHEN 'uuid' THEN 'one UUID'
-          ELSE '1 to 255 visible characters'
+          ELSE 'one UUID of version 7'
         END);
       errors := json_build_array(row_to_json(e))
       FROM (
@@ -5755,9 +5785,11 @@ COMMENT ON FUNCTION @extschema@.idempotency_adds_as_owner() IS
 -- Handles rows of idempotency_keys that are not simply the response to one request. Such a row has
 -- a label before its action, because the table cannot get another column:
 --
---   (header)   the client has chosen a key that could be that of a step
---   (draft)    the response to a preview or an autosave, which does not spend the key of its form
---   (settled)  the response that an operator has given to a request whose outcome was unknown
+--   (header)     the client has chosen a key that could be that of a step
+--   (draft)      a response that does not spend its key, such as that to a preview, an autosave or
+--                a rejected form: the same request replays it, and a changed request runs
+--   (no effect)  follows (draft) if we saw no effect of that request
+--   (settled)    the response that an operator has given to a request whose outcome was unknown
 --
 -- The extension and the SQL-only installation share these functions, which run with the privileges
 -- of the calling role.
@@ -5769,7 +5801,7 @@ LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  labels text := '^([(](header|draft|settled)[)] )+';
+  labels text := '^([(](header|draft|no effect|settled)[)] )+';
   stored text;
   fingerprint bytea;
   has_request boolean;
@@ -5815,8 +5847,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind(regclass, uuid, uui
 'which can happen because a client can compute the key of a step.';
 
 -- Deletes the draft with this key so that a changed form can claim the key, and returns the deleted
--- row as JSON in draft. If was_draft is true and draft is null, nothing was deleted: the draft has
--- the same fingerprint, or a concurrent request has deleted it first.
+-- row as JSON in draft, so that it can be restored. A draft without an effect is not returned,
+-- because the next request is more likely to be repeated than the one that it has corrected. Nor is
+-- one that has the same fingerprint, or that a concurrent request has deleted first.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -5840,7 +5873,7 @@ BEGIN
       expires_at$query$, keys, is_draft)
   INTO taken
   USING principal, id, fingerprint;
-  IF taken.action IS NOT NULL THEN
+  IF NOT starts_with(taken.action, '(draft) (no effect) ') THEN
     -- The body goes into the draft as a string. Otherwise a body that is the JSON value null and a
     -- missing body (SQL NULL) would look the same.
     draft := json_build_object('action', taken.action, 'request_sha256', taken.request_sha256,
@@ -5878,12 +5911,12 @@ BEGIN
     USING principal, id, replaced_draft::json;
   -- Label the row as a draft, so that the form can use its key again. We do that if a script has
   -- sent the form, because the person still sees that form, or if the request had no effect.
-  ELSIF status < 300 AND (by_script OR NOT has_effect) THEN
+  ELSIF status < 300 AND by_script OR NOT has_effect THEN
     EXECUTE format($query$
       UPDATE %s
-      SET action = '(draft) ' || action
+      SET action = $3 || action
       WHERE principal_id = $1 AND key = $2$query$, keys)
-    USING principal, id;
+    USING principal, id, CASE WHEN has_effect THEN '(draft) ' ELSE '(draft) (no effect) ' END;
   END IF;
 END
 $$;
@@ -6636,11 +6669,21 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_find_key(regclass, jsonb) IS
 'Internal: what has become of a key that no longer belongs to its attempt.';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_temporary_error(response jsonb)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN response
+  @? '$.sqlstates[*] ? (@ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")';
+
+COMMENT ON FUNCTION @extschema@.idempotency_has_temporary_error(jsonb) IS
+'Internal: whether a handler has met an error of the database that a retry may not meet.';
+
 -- key_state is marked or unmarked if the attempt still holds its key, and otherwise a result of
 -- idempotency_find_key. kind classifies the response, which matters if the handler had no effect:
 --
 --   success         a 2xx other than an HTML page, which is stored
---   page            an HTML page with a 2xx, or a redirect; neither is stored
+--   page            an HTML page with a 2xx, or a redirect; stored only for an existing handler,
+--                   which may have sent an email
 --   final_error     an error that is stored, unless the key comes from a form
 --   other           any other error, which is not stored
 --
@@ -6735,13 +6778,14 @@ BEGIN
 
   -- From here on, the handler has had no effect. It can report a temporary error of the database
   -- even with a 200, as GraphQL does.
-  ELSIF has_failed OR mark_was_refused OR response @? '$.sqlstates[*] ? (
-    @ like_regex "^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$")'
-  THEN
+  ELSIF has_failed OR mark_was_refused OR @extschema@.idempotency_has_temporary_error(response) THEN
     reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
     change := 'keep_unmarked';
 
-  ELSIF can_be_stored AND (kind = 'success' OR kind = 'final_error' AND NOT claim ? 'is_form') THEN
+  ELSIF can_be_stored AND (kind = 'success'
+    OR kind = 'page' AND claim ? 'existing_handler'
+    OR kind = 'final_error' AND NOT claim ? 'is_form')
+  THEN
     reply := 'store';
 
   ELSIF status < 400 OR claim ? 'replaced_draft' THEN

@@ -26,6 +26,7 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT idempotency_pace_retry(now(), '10s', 300)$$),
   ($$SELECT idempotency_insert_unknown('idempotency_keys', NULL)$$),
   ($$SELECT idempotency_find_key('idempotency_keys', '{}')$$),
+  ($$SELECT idempotency_has_temporary_error('{}')$$),
   ($$SELECT idempotency_decide_end('gone', '{}', '{}', 'other', false)$$),
   ($$SELECT idempotency_keep_attempt('idempotency_keys', '{}', 500, 'keep_unknown')$$),
   ($$SELECT idempotency_apply_end('idempotency_keys', '{}', '{}', idempotency_decide_end('marked', '{}', '{"status": 429}', '', false))$$),

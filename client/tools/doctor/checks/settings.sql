@@ -3,7 +3,7 @@ WITH {installed}, {stored_setting}
 SELECT 'ok',
   format('key_ttl %s, key_format %s; the shared library is %s',
     coalesce(current_setting('idempotency.key_ttl', true), '24h'),
-  coalesce(current_setting('idempotency.key_format', true), 'uuidv7'),
+  coalesce(current_setting('idempotency.key_format', true), 'auto'),
   CASE WHEN portable THEN 'not used'
     WHEN EXISTS (
       SELECT FROM pg_settings
