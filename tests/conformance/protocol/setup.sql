@@ -6,6 +6,8 @@ SET client_min_messages = warning;
 SELECT pronamespace::regnamespace AS schema FROM pg_proc WHERE proname = 'idempotency_open' \gset
 SET search_path = :schema, public;
 SELECT idempotency_configure('wait_timeout', '500ms'), idempotency_configure('refuse_late_retries', 'on') \gset
+-- Without this, a library for existing handlers would accept any text as a key.
+SELECT idempotency_configure('key_format', 'uuidv7') \gset
 
 DROP SCHEMA IF EXISTS conformance CASCADE;
 CREATE SCHEMA conformance;

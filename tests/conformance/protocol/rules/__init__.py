@@ -16,11 +16,11 @@ FEATURES = """catch causes command_tags correlation_id create_principal deadline
     uploads watching""".split()
 # These are tested only for a service that asks for them.
 FEATURES_ON_REQUEST = """added_ignored_fields body_limits bookkeeping early_connection
-    early_transaction empty_keys empty_users events grants idle_timeout key_format late_users
-    late_work logged_cases logged_cookies logged_users lost_keys lost_marks native own_commits
-    placeholder_keys replay_cookies response_object roles side_work slow_attempts status_307
-    status_408 temporary_statuses thrown_errors thrown_redirects thrown_values time_limits
-    transfer_encoding untyped_bodies version_check""".split()
+    early_transaction empty_keys empty_users events existing_handler grants idle_timeout key_format
+    late_users late_work logged_cases logged_cookies logged_users lost_keys lost_marks native
+    outer_commit own_commits placeholder_keys replay_cookies response_object roles side_work
+    slow_attempts status_307 status_408 temporary_statuses thrown_errors thrown_redirects
+    thrown_values time_limits transfer_encoding untyped_bodies version_check""".split()
 FEATURES += FEATURES_ON_REQUEST
 
 

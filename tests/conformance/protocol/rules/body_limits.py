@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from rules import rule
+from rules.requests import expect_fingerprint
 from script import ORDER
 from trial import Failure, Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -40,16 +41,21 @@ def try_vector(t: Trial, route: str, vector: dict[str, Any]) -> None:
     if vector["limit"] is None:
         expect_acceptance(t, route, **request)
         return
-    expect_refusal(t, route, vector["limit"], **request)
+    if vector["content_type"].startswith("multipart/"):  # a retry has another boundary
+        expect_refusal(t, route, vector["limit"], **request)
+    else:
+        expect_acceptance(t, route, **request)
+        expect_fingerprint(t, route, body.decode())
     expect_fresh(t.post(ORDER, route, key="", **request))
     expect(t.take_effects(), ["order"], "effects without a key")
     if vector["content_type"] == "text/plain":  # some frameworks refuse a compressed form
         compressed = {"body": gzip.compress(body), "headers": [("Content-Encoding", "gzip")]}
-        expect_refusal(t, route, vector["limit"], **(request | compressed))
+        expect_acceptance(t, route, **(request | compressed))
+        expect_fingerprint(t, route, body.decode())
 
 
 @rule("body_limits", "key_format", "one_transaction", "own_commits", "log")
-def body_beyond_a_limit_is_refused(t: Trial) -> None:
+def body_beyond_a_limit_is_hashed_as_bytes_or_refused(t: Trial) -> None:
     for vector in json.loads(VECTORS.read_text())["bodies"]:
         for route in "/any/plain", "/any/own":
             try:

@@ -98,7 +98,7 @@ def page_after_a_write_is_replayed(t: Trial) -> None:
 
 
 @rule()
-def page_without_an_effect_leaves_the_key_free(t: Trial) -> None:
+def page_without_an_effect_lets_a_corrected_request_run(t: Trial) -> None:
     expect_fresh(t.post(script(RANDOM, status=200, headers=HTML, body=b"<p>Try again")), 200)
     expect_fresh(t.post(body=b'{"corrected": true}'))
 
@@ -118,7 +118,7 @@ def other_redirect_after_a_write_gets_500(t: Trial) -> None:
 
 @rule()
 def other_redirect_without_a_write_is_sent(t: Trial) -> None:
-    for status in 301, 307:
+    for status in 307, 308:
         expect_fresh(t.post(script(RANDOM, status=status, headers=THANKS, body=b"")), status)
     t.expect_nothing_committed()
 

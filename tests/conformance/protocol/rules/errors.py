@@ -8,7 +8,8 @@ from rules import rule
 from script import ALWAYS, COUNT, action, at_commit, failure, in_attempts, script, sql, write
 from trial import Trial, expect, expect_fresh
 
-DECISIONS = Path(__file__).resolve().parents[3] / "vectors" / "decisions.json"
+VECTORS = Path(__file__).resolve().parents[3] / "vectors" / "decisions.json"
+DECISIONS = json.loads(VECTORS.read_text())["decisions"]
 
 
 def add_decision(name: str, sqlstate: str | None, attempts: int, status: int) -> None:
@@ -26,7 +27,7 @@ def add_decision(name: str, sqlstate: str | None, attempts: int, status: int) ->
         t.expect_nothing_committed()
 
 
-for decision in json.loads(DECISIONS.read_text())["decisions"]:
+for decision in DECISIONS:
     add_decision(decision["name"], decision["sqlstate"], decision["attempts"], decision["status"])
 
 

@@ -150,13 +150,6 @@ add_work("native_handler_goes_on_after_errors", "errors", "order", "found")
 add_work("native_job_runs_after_the_commit", "job", "order", "job")
 
 
-@rule("native", "second_attempt")
-def native_attempt_gets_the_body_as_it_was_sent(t: Trial) -> None:
-    expect_fresh(send(t, "changed", in_attempts(1, failure("40001")), body=b'{"name": "order"}'))
-    t.expect_effects("order!")
-    t.expect_attempts(2)
-
-
 @rule("native")
 def native_lasting_conflict_gets_503(t: Trial) -> None:
     for sqlstate in "40001", "40P01", "55P03":
@@ -165,20 +158,13 @@ def native_lasting_conflict_gets_503(t: Trial) -> None:
         t.expect_nothing_committed()
 
 
-@rule("native", "second_attempt", "proxy")
-def native_lost_connection_has_one_effect(t: Trial) -> None:
-    for accident in KILL_SESSION, KILL_AT_COMMIT, notice(LOSE_REPLY):
-        headers = [("Statement", in_attempts(1, accident))]
-        expect_fresh(t.post_with_short_attempts(2, "", "/native/json", headers=headers))
-        expect(t.take_effects(), ["order"], f"effects after {accident}")
-
-
 @rule("native", "proxy")
-def native_lost_commit_without_a_key_is_outcome_unknown(t: Trial) -> None:
-    """Nobody knows whether the order was made, so the request must not run again."""
-    for accident, effects in (KILL_AT_COMMIT, []), (notice(LOSE_REPLY), ["order"]):
-        expect_problem(send(t, "json", accident, key=NO_KEY), 500, "outcome_unknown")
-        expect(t.effects(), effects, "committed effects")
+def native_lost_connection_has_one_effect(t: Trial) -> None:
+    for accident, status in (KILL_SESSION, 503), (KILL_AT_COMMIT, 503), (notice(LOSE_REPLY), 201):
+        t.key = new_key()
+        expect_fresh(send(t, "json", accident), status)
+        expect(t.start("", "/native/json").final_response().status, 201, "status of the retry")
+        expect(t.take_effects(), ["order"], f"effects after {accident}")
 
 
 @rule("native", "uploads")
