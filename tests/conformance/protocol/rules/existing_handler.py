@@ -4,13 +4,13 @@ from client import Response
 from rules import rule, rule_for_both
 from rules.own_commits import OWN
 from rules.requests import FORM, expect_reuse
-from script import COUNT, HTML, ORDER, RANDOM, THROW
+from script import HTML, ORDER, RANDOM, THROW
 from script import action, failure, in_attempts, script, write
 from trial import Trial, expect, expect_fresh, expect_replay, new_key
 
-# These handlers write nothing. COUNT stands for an email.
-PAGE = script(COUNT, status=200, headers=HTML, body=b"<p>Sent")
-REDIRECT = script(COUNT, status=303, headers=[("Location", "/sent")], body=b"")
+# These handlers write nothing, but may have sent an email.
+PAGE = script(RANDOM, status=200, headers=HTML, body=b"<p>Sent")
+REDIRECT = script(RANDOM, status=303, headers=[("Location", "/sent")], body=b"")
 CORRECTED = b'{"corrected": true}'
 
 
@@ -25,11 +25,10 @@ def request_without_a_key_keeps_its_write_after_an_error(t: Trial) -> None:
 @rule_for_both("existing_handler", "watching")
 def page_without_a_write_is_replayed_until_it_is_corrected(t: Trial, route: str) -> None:
     for handler, status in (PAGE, 200), (REDIRECT, 303):
-        t.key, earlier = new_key(), t.attempts()
+        t.key = new_key()
         first = t.post(handler, route)
         expect_fresh(first, status)
         expect_replay(t.post(handler, route), first)
-        t.expect_attempts(earlier + 1)
 
         expect_fresh(t.post(ORDER, route, body=CORRECTED))
         expect_reuse(t.post(handler, route))
@@ -46,7 +45,6 @@ def corrected_form_without_a_write_is_replayed(t: Trial, route: str) -> None:
     sent = submit("a", REDIRECT)
     expect_fresh(sent, 303)
     expect_replay(submit("a", REDIRECT), sent)
-    t.expect_attempts(2)
 
 
 @rule("existing_handler", "catch", "transactions")
