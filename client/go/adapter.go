@@ -96,7 +96,8 @@ func (once *AtMostOnce) WrapServer(server http.Handler) http.HandlerFunc {
 // false, stop the request: WrapServer then sends a replay or a refusal.
 //
 // Claim reads the whole body, and replaces r.Body with a copy. It also returns true if the request
-// has no user, if it has no key and needs none, or if an earlier call has claimed its key.
+// lacks a user or a key and [Options.KeyRequired] lets it pass, or if an earlier call has claimed
+// its key.
 func (once *AtMostOnce) Claim(w http.ResponseWriter, r *http.Request, principal string) bool {
 	if !hasKey(r) {
 		if principal == "" || !once.requiresKey(r) {
@@ -167,9 +168,9 @@ func (once *AtMostOnce) requiresKey(r *http.Request) bool {
 // refuseMissingKey gets the 400 from PostgreSQL, so that it is the same in all of our libraries.
 // That response depends on neither the user nor the body.
 func (once *AtMostOnce) refuseMissingKey(r *http.Request) reply {
-	request := asJSON(map[string]string{
+	request := asJSON(map[string]any{
 		"user": "anyone", "action": actionOf(r), "fingerprint": strings.Repeat("0", 64),
-		"key_format": "text",
+		"existing_handler": true,
 	})
 	var refusal reply
 	err := once.store.withRetries(timeToOpen, func(timeout time.Duration) (err error) {

@@ -94,7 +94,7 @@ func (e *exchange) claim(w http.ResponseWriter, r *http.Request, user string, ru
 	if rules.Exclude {
 		return true
 	}
-	if user == "" {
+	if user == "" && !e.once.requiresKey(r) {
 		e.once.logMissingUser(r)
 		return true
 	}
@@ -125,6 +125,10 @@ func (e *exchange) open(
 	r *http.Request, user string, rules Rules, body *requestBody,
 ) (holder, reply) {
 	report := e.once.reporterFor(r)
+	if user == "" {
+		e.once.logRefusedKey(r)
+		return nil, report.refusal(problem(401, "unknown_principal", "The request has no user."))
+	}
 	from, err := e.once.senderOf(r, user)
 	if err != nil {
 		return nil, report.failure(err)
@@ -144,9 +148,10 @@ func (e *exchange) open(
 	holder := e.newHolder(r, values, report, rules, opening{
 		sender:       from,
 		Key:          keyOf(r),
-		KeyFormat:    "text",
 		Action:       actionOf(r),
 		fingerprints: hashes,
+
+		ExistingHandler: true,
 	})
 	open := func() (reply, error) { return holder.open(e.hangUp.client) }
 	limited, cancel := e.once.store.limitWait(r.Context(), e.once.store.longestKeyWait())

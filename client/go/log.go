@@ -33,6 +33,13 @@ func (once *AtMostOnce) logMissingUser(r *http.Request) {
 	}
 }
 
+func (once *AtMostOnce) logRefusedKey(r *http.Request) {
+	if once.routesWithoutUser.add(r) {
+		once.reporterFor(r).warn("the route requires a key, so a key without a user gets a 401. " +
+			"Pass a user to the middleware, or give the route the rule Exclude")
+	}
+}
+
 func (once *AtMostOnce) logEmptyBody(r *http.Request) {
 	if once.routesWithoutBody.add(r) {
 		once.reporterFor(r).warn("a body of unknown length was empty. If earlier code has read " +

@@ -26,8 +26,9 @@ type Options struct {
 	// Routes returns the rules for a request with a key. If Routes is nil, no rules apply.
 	Routes func(*http.Request) Rules
 
-	// KeyRequired gets each write without a key. If it returns true, and the request has a user and
-	// is not excluded by Routes, the client gets a 400.
+	// KeyRequired gets each write that lacks a key or a user. If it returns true, and Routes does
+	// not exclude the request, a user without a key gets a 400, and a key without a user a 401. A
+	// request with neither passes, so that your authentication can respond.
 	KeyRequired func(*http.Request) bool
 
 	// BodyLimit is the size in bytes above which a request with a key gets a 413. The default is
