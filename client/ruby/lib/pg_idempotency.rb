@@ -13,12 +13,11 @@ require 'pg_idempotency/store/installation'
 
 # A middleware for config/application.rb:
 #
-#   config.middleware.use PgIdempotency, principal: ->(env) { env['warden'].user&.id },
-#     key_format: :text, atomic: false, routes: { 'POST /orders' => { atomic: true } }
+#   config.middleware.use PgIdempotency, principal: ->(env) { env['warden'].user&.id }
 #
-# With atomic: false, the handler of a request with a key commits its own transactions, as it does
-# without a key. With atomic: true, the handler runs in one transaction, which also stores the key
-# and the response. Requests without a key run as they would without the middleware.
+# The handler of a request with a key commits its own transactions, as it does without a key. With
+# atomic: true, the handler runs in one transaction, which also stores the key and the response.
+# Requests without a key run as they would without the middleware.
 class PgIdempotency
   SAFE_METHODS = %w[GET HEAD OPTIONS TRACE].freeze
 
@@ -48,7 +47,6 @@ class PgIdempotency
     @app = app
     @options = Options.of(principal: principal, **options)
     MissedRoutes.declare(@options)
-    Log.warn_at_start(NOT_CHOSEN) unless options.key?(:atomic)
   end
 
   def call(env)

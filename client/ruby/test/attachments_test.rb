@@ -88,15 +88,6 @@ class AttachmentsTest < RequestTest
       refute_includes log, 'failed'
     end
 
-    define_method("test_#{name}_leaves_the_files_of_one_attempt") do
-      plain = plain_result(name, work)
-      keyed = result_of do |invoice|
-        work.call(invoice)
-        fail_with('serialization_failure') if first_attempt?
-      end
-      assert_equal plain.to_a.first(3), keyed.to_a.first(3), log
-    end
-
     next if name == :a_key_that_is_used_again # the storage cannot take back an overwrite
 
     define_method("test_#{name}_changes_no_file_if_the_response_is_an_error") do
@@ -131,14 +122,11 @@ class AttachmentsTest < RequestTest
     assert_equal [202, %w[old]], [result.status, result.attached]
   end
 
-  def test_each_attempt_can_attach_the_upload_of_the_request
+  def test_a_handler_can_attach_the_upload_of_the_request
     upload = { 'CONTENT_TYPE' => 'multipart/form-data; boundary=x',
                input: "--x\r\nContent-Disposition: form-data; name=\"page\"; filename=\"a\"\r\n" \
                       "\r\none\r\n--x--\r\n" }
-    result = result_of(env: upload) do |invoice|
-      invoice.pages.attach(params[:page])
-      fail_with('serialization_failure') if first_attempt?
-    end
+    result = result_of(env: upload) { |invoice| invoice.pages.attach(params[:page]) }
     assert_equal [201, %w[old one], %w[old one]], result.to_a.first(3)
   end
 

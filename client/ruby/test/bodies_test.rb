@@ -23,7 +23,7 @@ class BodiesTest < RequestTest
       file 201
       broken_upload 201
       text_field 413
-      form 413
+      form 201
       form_with_the_field 413
       form_without_a_key 201
       endless_response TypeError
@@ -126,7 +126,7 @@ class BodiesTest < RequestTest
   def test_the_handler_gets_the_compressed_body
     body = gzip(ORDER)
     echo = PgIdempotency.new(->(env) { [201, {}, [env['rack.input'].read]] },
-                             principal: ->(_env) { 42 })
+                             principal: ->(_env) { 42 }, atomic: true)
     assert_equal body, send_body(new_key, body, { 'HTTP_CONTENT_ENCODING' => 'gzip' }, echo).body.b
   end
 
@@ -151,7 +151,7 @@ class BodiesTest < RequestTest
   end
 
   def call(env, handler = ->(_env) { [201, {}, ['{}']] })
-    app = PgIdempotency.new(handler, principal: ->(_env) { 42 })
+    app = PgIdempotency.new(handler, principal: ->(_env) { 42 }, atomic: true)
     app.call({ 'REQUEST_METHOD' => 'POST', 'PATH_INFO' => '/items' }.merge(env))
   end
 

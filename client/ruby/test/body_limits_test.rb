@@ -13,8 +13,19 @@ class BodyLimitsTest < RequestTest
   end
 
   def test_the_log_names_the_limit_and_the_option_once
-    2.times { assert_equal 413, status_of(FORM, 'a&' * 10) }
+    2.times { assert_equal 413, status_of(FORM, "#{'a&' * 10}idempotency_key=k") }
     assert_equal 1, log.scan(%r{POST /items .* 10 form fields.* max_body_values}).size, log
+  end
+
+  def test_by_default_a_body_with_more_than_100_000_values_is_compared_as_bytes
+    { 100_000 => 201, 100_001 => 422 }.each do |count, status|
+      key = new_key
+      list = JSON.generate([0] * count)
+      statuses = [list, list, " #{list}"].map do |body|
+        post(key: key, app: rack_app, env: { input: body }).status
+      end
+      assert_equal [201, 201, status], statuses
+    end
   end
 
   def test_long_tokens_and_deep_nesting_need_little_memory

@@ -22,7 +22,6 @@ class BrowserTest < RequestTest
         add('a')
         session[:visits] = session[:visits].to_i + 1
         cookies[:visited] = 'yes'
-        fail_with('serialization_failure') if first_attempt?
         redirect_to '/thanks', notice: 'Saved.'
       end
     end
@@ -31,6 +30,17 @@ class BrowserTest < RequestTest
     end)
     thanks = visit(:get) { render plain: "#{notice} #{session[:visits]} #{cookies[:visited]}" }
     assert_equal ['Saved. 1 yes', %w[a]], [thanks.body, items]
+  end
+
+  def test_a_503_after_a_conflict_has_no_session_flash_or_cookie_of_the_handler
+    visit(:get) { session[:visits] = flash[:alert] = 1 }
+    visit(:post, params: { idempotency_key: new_key }) do
+      session[:visits] += 1
+      cookies[:visited] = flash[:notice] = 'yes'
+      fail_with('serialization_failure')
+    end
+    thanks = visit(:get) { render json: [notice, session[:visits], cookies[:visited]] }
+    assert_equal '[null,1,null]', thanks.body
   end
 
   def test_a_browser_gets_a_page_if_the_key_of_its_form_belongs_to_another_request

@@ -14,7 +14,7 @@ class ControllersTest < RequestTest
 
     before_action :authenticate
     after_action { request.env['test.trace'] << :outer_after }
-    idempotent principal: -> { Current.user },
+    idempotent principal: -> { Current.user }, atomic: true,
                routes: { '/orders/required' => { key_required: true } }
     before_action { request.env['test.trace'] << :inner_before }
     around_action(if: -> { false }) { |_controller, action| action.call }
@@ -43,7 +43,7 @@ class ControllersTest < RequestTest
 
   class LateController < OrdersController
     before_action { Current.user = 'eve' }
-    idempotent principal: ->(_env) { Current.user }
+    idempotent principal: ->(_env) { Current.user }, atomic: true
   end
 
   class LiveController < OrdersController
@@ -52,7 +52,7 @@ class ControllersTest < RequestTest
 
   class ApiController < ActionController::API
     wrap_parameters :item, format: :json
-    idempotent principal: -> { 'ada' }, tenant: -> { request.host }
+    idempotent principal: -> { 'ada' }, atomic: true, tenant: -> { request.host }
 
     def create = instance_exec(&request.env['test.handler'])
   end
@@ -118,19 +118,6 @@ class ControllersTest < RequestTest
     assert_equal %i[inner_before outer_after] * 2, @trace
   end
 
-  def test_after_a_conflict_a_new_controller_gets_the_request_as_it_was_sent
-    response = order('/api/7',
-                     env: { input: '{"name": "a"}', 'CONTENT_TYPE' => 'application/json' }) do
-      @runs = @runs.to_i + 1
-      Item.create!(name: params[:item].delete(:name))
-      render plain: [params[:id], @runs, request.idempotency.attempt].join(' ')
-      if request.idempotency.attempt < 3
-        Item.connection.execute('DO $$ BEGIN RAISE serialization_failure; END $$')
-      end
-    end
-    assert_equal ['7 1 3', %w[a]], [response.body, items]
-  end
-
   def test_another_file_gets_no_replay_although_rails_has_parsed_the_upload
     statuses = [__FILE__, File.join(__dir__, 'all.rb')].map do |path|
       file = Rack::Multipart::UploadedFile.new(path, filename: 'list.txt')
@@ -139,14 +126,14 @@ class ControllersTest < RequestTest
     assert_equal [[201, 422], ''], [statuses, log]
   end
 
-  def test_a_conflict_that_rescue_from_handles_runs_each_callback_again
-    assert_outcome(201, %w[a],
-                   order { add('a') && first_attempt? && fail_with('serialization_failure') })
-    assert_equal %i[inner_before inner_before outer_after], @trace
+  def test_a_conflict_that_rescue_from_handles_runs_no_callback_again
+    assert_outcome(503, [], order { add('a') && fail_with('serialization_failure') })
+    assert_equal %i[inner_before], @trace
   end
 
-  def test_a_lost_connection_runs_the_action_again
-    assert_outcome(201, %w[a], order { add('a') && first_attempt? && lose_connection })
+  def test_a_lost_connection_leaves_the_action_to_the_retry
+    assert_outcome(503, [], order { add('a') && lose_connection })
+    assert_outcome(201, %w[a], order { add('a') })
   end
 
   def test_the_response_of_rescue_from_is_stored
@@ -179,7 +166,7 @@ class ControllersTest < RequestTest
     responses = Array.new(2) do
       visit.call(:post) do
         cookies[:visits] = session[:visits] = session[:visits].to_i + 1
-        add('a') && first_attempt? && fail_with('serialization_failure')
+        add('a')
         redirect_to '/thanks', notice: 'Saved.'
       end
     end
@@ -217,7 +204,8 @@ class ControllersTest < RequestTest
   end
 
   def test_a_key_that_the_middleware_has_claimed_is_an_error
-    response = order(app: PgIdempotency.new(APP, principal: ->(_env) { 'anonymous' })) { add('a') }
+    app = PgIdempotency.new(APP, principal: ->(_env) { 'anonymous' }, atomic: true)
+    response = order(app: app) { add('a') }
     assert_equal [500, [], []], [response.status, items, stored_keys]
     assert_includes response.body, 'Remove the middleware'
   end

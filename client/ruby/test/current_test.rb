@@ -3,7 +3,7 @@ require_relative 'test_helper'
 
 class CurrentTest < RequestTest
   class OrdersController < ItemsController
-    idempotent principal: -> { 'ada' }
+    idempotent principal: -> { 'ada' }, atomic: true
   end
 
   { one_transaction: ['/items', true], own_commits: ['/own', true],

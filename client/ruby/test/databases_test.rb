@@ -71,14 +71,15 @@ class DatabasesTest < RequestTest
       [201, {}, [found]]
     end
     response = post(app: PgIdempotency.new(
-      handler, principal: ->(_env) { 42 }, connection_class: OtherRecord.name
+      handler, principal: ->(_env) { 42 }, atomic: true, connection_class: OtherRecord.name
     ))
     [response.status, response.body]
   end
 
   def error_of(model)
     handler = ->(_env) { flunk 'the handler ran' }
-    app = PgIdempotency.new(handler, principal: ->(_env) { 42 }, connection_class: model.name)
+    app = PgIdempotency.new(handler, principal: ->(_env) { 42 }, atomic: true,
+                                     connection_class: model.name)
     assert_raises(RuntimeError) { post(app: app) }.message
   end
 end

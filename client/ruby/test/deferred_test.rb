@@ -91,7 +91,8 @@ class DeferredTest < RequestTest
   def respond(&handler)
     app = ->(_env) { [201, {}, [handler.call]] }
     post(
-      app: PgIdempotency.new(app, principal: ->(_env) { 42 }, connection_class: OtherRecord.name)
+      app: PgIdempotency.new(app, principal: ->(_env) { 42 }, atomic: true,
+                                  connection_class: OtherRecord.name)
     ).body
   end
 

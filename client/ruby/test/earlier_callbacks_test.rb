@@ -106,14 +106,6 @@ class EarlierCallbacksTest < RequestTest
     assert_outcome 201, %w[a], order('own', TOKEN) { add('a') }
   end
 
-  def test_their_headers_are_not_stored_after_a_new_attempt
-    response = order('atomic', TOKEN) do
-      add('a') && first_attempt? && fail_with('serialization_failure')
-    end
-    assert_equal [201, 1, 32], [response.status, tokens_of(response).size, response['X-Audit'].size]
-    refute_match(/token|audit/i, stored_responses)
-  end
-
   def test_a_controller_that_the_action_calls_does_not_hide_the_headers_of_the_action
     responses = Array.new(2) do
       order('own', TOKEN) do

@@ -26,16 +26,16 @@ class EventsTest < RequestTest
   end
 
   def test_a_conflict
-    post(app: @app) { fail_with('serialization_failure') if first_attempt? }
-    assert_equal %i[started retried started stored], @events.map(&:kind)
+    post(app: @app) { fail_with('serialization_failure') }
+    assert_equal %i[started failed], @events.map(&:kind)
   end
 
   def test_a_connection_that_is_lost_after_the_handler
     post(app: @app) do
       pid = sql('SELECT pg_backend_pid()').getvalue(0, 0)
-      RequestTest::OBSERVER.exec("SELECT pg_terminate_backend(#{pid}, 60000)") if first_attempt?
+      RequestTest::OBSERVER.exec("SELECT pg_terminate_backend(#{pid}, 60000)")
     end
-    assert_equal %i[started in_doubt retried started stored], @events.map(&:kind)
+    assert_equal %i[started in_doubt retried failed], @events.map(&:kind)
   end
 
   def test_an_exception
@@ -60,8 +60,12 @@ class EventsTest < RequestTest
     assert_equal([[413, 'content_too_large']], @events.map { |event| [event.status, event.detail] })
   end
 
+  def test_steps_without_a_user_and_a_key_are_one_failure
+    assert_raises(Internal::Refused) { post('/payments', app: @app, user: nil, key: nil) }
+    assert_equal [[:failed, 500]], kinds_and_statuses
+  end
+
   { a_principal_that_identifies_nobody: ['/items', Object.new, proc {}],
-    steps_without_a_user: ['/payments', nil, proc {}],
     a_doomed_request: ['/items', 42, proc { sql('COMMIT') }],
     a_doomed_step: ['/payments', 42, proc { step('a') { sql('COMMIT') } }] }
     .each do |name, (path, user, handler)|
@@ -75,9 +79,9 @@ class EventsTest < RequestTest
     end
   end
 
-  def test_our_500_for_a_lost_connection_without_a_key_is_a_failure
-    post(app: @app, key: nil) { lose_connection }
-    assert_equal [[:failed, 500]], kinds_and_statuses
+  def test_a_lost_connection_without_a_key_is_left_to_the_application
+    assert_raises(ActiveRecord::StatementInvalid) { post(app: @app, key: nil) { lose_connection } }
+    assert_empty @events
   ensure
     Item.connection_pool.disconnect!
   end

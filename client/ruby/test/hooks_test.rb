@@ -31,7 +31,7 @@ class HooksTest < RequestTest
       [201, {}, []]
     end
     Item.connection_pool.release_connection
-    post(app: PgIdempotency.new(handler, principal: ->(_env) { 42 }))
+    post(app: PgIdempotency.new(handler, principal: ->(_env) { 42 }, atomic: true))
     assert_equal 0, busy
   end
 

@@ -135,7 +135,7 @@ class InstallTest < RequestTest
     Dir.mktmpdir do |root|
       output = Server.run({ 'DATABASE_URL' => nil, 'RAILS_ENV' => 'development' }, RbConfig.ruby,
                           File.join(__dir__, 'support/new_application.rb'), chdir: root)
-      assert_includes output, "atomic: false, routes: { 'POST /orders' => { atomic: true } }"
+      assert_includes output, "idempotent principal: -> { current_user&.id }\n"
       assert_equal 1, Dir[File.join(root, 'db/migrate/*')].size
     end
     OtherRecord.establish_connection('postgresql:///new_test')

@@ -73,27 +73,13 @@ class LogTest < RequestTest
   end
 
   def test_a_key_of_the_wrong_format_names_the_option_once
-    2.times { post(key: 'order-1') }
+    2.times { post(key: 'order-1', app: routes_with(key_format: :uuidv7)) }
     assert_equal 1, log.scan('key_format: :text').size
   end
 
   def test_a_key_that_no_format_accepts_does_not_name_the_option
     response = post(key: 'a' * 256, app: routes_with(key_format: 'text'))
     assert_equal [400, ''], [response.status, log]
-  end
-
-  def test_the_start_warns_once_until_atomic_is_chosen
-    Internal::Log::WARNED_AT_START.clear
-    [true, false].each { |choice| rack_app(atomic: choice) }
-    assert_empty log
-    2.times { rack_app }
-    assert_equal 1, log.scan(/atomic is not set.* atomic: false.* atomic: true/).size
-  end
-
-  def test_the_line_in_a_controller_warns_when_it_is_declared
-    Internal::Log::WARNED_AT_START.clear
-    Class.new(ItemsController) { idempotent principal: -> { 1 } }
-    assert_includes log, 'atomic is not set'
   end
 
   def test_a_key_without_a_user_gets_a_warning

@@ -4,7 +4,7 @@ require_relative 'test_helper'
 
 class MoreRulesTest < RequestTest
   class GraphqlController < ItemsController
-    idempotent principal: -> { 'ada' },
+    idempotent principal: -> { 'ada' }, atomic: true,
                routes: -> { { atomic: false } if params[:operation] == 'Checkout' }
   end
 

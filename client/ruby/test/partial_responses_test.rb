@@ -11,15 +11,10 @@ class PartialResponsesTest < RequestTest
   EXPORT = ExportsController.action(:create)
 
   def test_an_error_after_a_part_commits_nothing_although_rescue_from_hides_it
-    [1, 2].each do |failing_attempt|
-      assert_raises(IOError) do
-        post(app: EXPORT) do
-          fail_with('serialization_failure') if request.idempotency.attempt < failing_attempt
-          response.stream.write('begun') && add('a') && raise(IOError)
-        end
-      end
-      assert_equal [[], []], [items, stored_keys]
+    assert_raises(IOError) do
+      post(app: EXPORT) { response.stream.write('begun') && add('a') && raise(IOError) }
     end
+    assert_equal [[], []], [items, stored_keys]
   end
 
   def test_a_body_that_raises_after_a_part_commits_nothing

@@ -26,29 +26,10 @@ class PoolTest < RequestTest
     assert_outcome 409, %w[other], response
   end
 
-  def test_the_attempt_after_a_lost_commit_keeps_its_connection_from_other_requests
-    observer = OBSERVER
-    may_release = Queue.new
-    response = post do
-      if first_attempt?
-        add('lost')
-        observer.exec("SELECT pg_terminate_backend(#{raw.backend_pid}, 60000)")
-      else
-        other = Thread.new { Item.connection_pool.with_connection { may_release.pop } }
-        Thread.pass until may_release.num_waiting == 1
-        add('a')
-        may_release.push(true)
-        other.join
-        head :conflict
-      end
-    end
-    assert_outcome 409, [], response
-  end
-
   def test_a_copy_waits_without_the_connection_that_principal_took
     may_respond = Queue.new
     handler = ->(_env) { may_respond.pop && [201, {}, ['{}']] }
-    app = PgIdempotency.new(handler, principal: ->(_env) { Item.count + 42 })
+    app = PgIdempotency.new(handler, principal: ->(_env) { Item.count + 42 }, atomic: true)
     key = new_key
     first = Thread.new { post(app: app, key: key) }
     Thread.pass until may_respond.num_waiting == 1
@@ -65,7 +46,8 @@ class PoolTest < RequestTest
     ImpatientRecord.establish_connection(adapter: 'postgresql', database: 'shop', options: options)
     may_respond = Queue.new
     handler = ->(_env) { may_respond.pop && [201, {}, ['{}']] }
-    app = PgIdempotency.new(handler, principal: ->(_env) { 42 }, connection_class: ImpatientRecord)
+    app = PgIdempotency.new(handler, principal: ->(_env) { 42 }, atomic: true,
+                                     connection_class: ImpatientRecord)
     key = new_key
     first = Thread.new { post(app: app, key: key) }
     Thread.pass until may_respond.num_waiting == 1

@@ -89,7 +89,7 @@ class RackTest < RequestTest
 
   # Returns the body of the response.
   def call(handler, env)
-    app = PgIdempotency.new(handler, principal: ->(_env) { 42 })
+    app = PgIdempotency.new(handler, principal: ->(_env) { 42 }, atomic: true)
     app.call({ 'REQUEST_METHOD' => 'POST', 'PATH_INFO' => '/items' }.merge(env)).last.join
   end
 end

@@ -131,45 +131,28 @@ class RoutesTest < RequestTest
     assert_equal [[503, 201], %w[step handler handler]], [statuses, runs]
   end
 
-  {
-    a_conflict: proc { fail_with('serialization_failure') },
-    a_lost_connection: proc { lose_connection },
-    a_rescued_conflict: proc do
-      ignoring { fail_with('lock_not_available') } || head(:internal_server_error)
-    end
-  }.each do |name, accident|
-    define_method("test_a_single_attempt_ends_with_#{name}") do
+  def test_single_attempt_is_accepted_and_changes_nothing
+    [true, false].each do |choice|
       runs = 0
-      response = post(app: with_rules(single_attempt: true), user: name) do
-        (runs += 1) && instance_exec(&accident)
+      response = post(app: with_rules(single_attempt: choice)) do
+        (runs += 1) && fail_with('serialization_failure')
       end
       assert_equal [503, 1], [response.status, runs]
     end
   end
 
-  def test_a_single_attempt_asks_for_the_outcome_of_a_lost_commit
-    OBSERVER.exec(<<~SQL)
-      CREATE FUNCTION quit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()); RETURN NULL; END';
-      CREATE CONSTRAINT TRIGGER quit AFTER INSERT ON idempotency_keys INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quit()
-    SQL
-    kinds = []
-    post(
-      app: routes_with(
-        routes: { '/**' => { single_attempt: true } }, on_event: ->(event) { kinds << event.kind }
-      )
-    )
-    assert_equal %i[started in_doubt retried failed], kinds
-  ensure
-    OBSERVER.exec('DROP FUNCTION quit CASCADE')
+  def test_by_default_an_error_keeps_its_write_and_any_text_is_a_key
+    app = PgIdempotency.new(Shop.routes, principal: ->(_env) { 42 })
+    responses = Array.new(2) { post(key: 'order-1', app: app) { add('a') && head(:forbidden) } }
+    assert_outcome 403, %w[a], responses.first
+    assert_equal 'true', responses.last['Idempotent-Replay']
   end
 
-  def test_a_single_attempt_runs_each_step_once
-    runs = []
-    response = post('/payments', app: with_rules(single_attempt: true)) do
-      step('a') { runs << 'a' }
-      step('b') { (runs << 'b') && fail_with('serialization_failure') }
-    end
-    assert_equal [503, %w[a b]], [response.status, runs]
+  def test_a_required_key_without_a_user_is_refused_and_logged_once
+    app = with_rules(key_required: true)
+    2.times { assert_outcome 401, [], post(app: app, user: nil) { add('a') } }
+    assert_equal 1, log.scan(%r{POST /items .*guest.*exclude}).size
+    assert_outcome 201, %w[a], post(app: app, user: nil, key: nil) { add('a') }
   end
 
   def test_a_tenant_that_is_a_record_is_an_error

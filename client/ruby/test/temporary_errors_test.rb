@@ -15,7 +15,8 @@ class TemporaryErrorsTest < RequestTest
         retry
       end
     end
-    assert_equal [[201, 201], ['run 2']], [responses.map(&:status), items]
+    # Rails 6.1 throws its connection away after a deadlock, so there the first request gets a 503.
+    assert_equal [201, ['run 2']], [responses.last.status, items]
   end
 
   {
@@ -27,11 +28,11 @@ class TemporaryErrorsTest < RequestTest
   }.each do |name, remedy|
     define_method("test_a_handler_that_#{name}_after_a_lost_connection_stays_in_its_key") do
       response = post do
-        ignoring { lose_connection } if first_attempt?
-        remedy.call if first_attempt?
-        add("attempt #{request.idempotency.attempt}")
+        ignoring { lose_connection }
+        remedy.call
+        add('a')
       end
-      assert_outcome 201, ['attempt 2'], response
+      assert_outcome 503, [], response
     end
   end
 
@@ -40,12 +41,12 @@ class TemporaryErrorsTest < RequestTest
     response = post do
       Item.transaction do
         lose_connection if (runs += 1) == 1
-        add("attempt #{request.idempotency.attempt}")
+        add('a')
       end
     rescue StandardError
       retry
     end
-    assert_outcome 201, ['attempt 2'], response
+    assert_outcome 503, [], response
   end
 
   def test_a_final_status_after_a_lock_timeout_in_the_driver_is_not_stored
@@ -57,16 +58,16 @@ class TemporaryErrorsTest < RequestTest
     assert_equal [503, []], [response.status, stored_keys]
   end
 
-  def test_requests_recover_after_a_column_is_added
+  def test_the_retry_succeeds_after_a_column_is_added
     with_stale_statement do
-      assert_equal [201, 201], Array.new(2) { post { Item.find_by(name: 'a') }.status }
+      assert_equal [503, 201], Array.new(2) { post { Item.find_by(name: 'a') }.status }
     end
   end
 
-  def test_a_handler_that_catches_the_error_of_an_added_column_runs_again
+  def test_the_retry_succeeds_if_the_handler_catches_the_error_of_an_added_column
     with_stale_statement do
-      response = post { ignoring { Item.find_by(name: 'a') || add('a') } }
-      assert_outcome 201, %w[a], response
+      responses = Array.new(2) { post { ignoring { Item.find_by(name: 'a') || add('a') } } }
+      assert_equal [[503, 201], %w[a]], [responses.map(&:status), items]
     end
   end
 
@@ -78,40 +79,21 @@ class TemporaryErrorsTest < RequestTest
       raise ItemsController::SoldOut
     end
   }.each do |name, accident|
-    define_method("test_the_handler_runs_again_after_#{name}") do
+    define_method("test_the_handler_runs_once_despite_#{name}") do
       runs = 0
       response = post do
         runs += 1
         add('a')
-        instance_exec(&accident) if first_attempt?
+        instance_exec(&accident)
       end
-      assert_outcome 201, %w[a], response
-      assert_equal 2, runs
+      assert_outcome 503, [], response
+      assert_equal [1, '1'], [runs, response['Retry-After']]
     end
   end
 
-  def test_each_attempt_gets_the_same_key_for_another_service
-    keys = []
-    post do
-      keys << request.idempotency.key('charge')
-      fail_with('serialization_failure') if first_attempt?
-    end
-    assert_equal [2, 1], [keys.size, keys.uniq.size]
-  end
-
-  def test_the_log_has_the_error_of_the_last_attempt
+  def test_the_log_has_the_error_of_the_handler
     assert_equal 503, post { fail_with('deadlock_detected') }.status
-    assert_match(/All 4 attempts have failed.*deadlock_detected/, log)
-  end
-
-  def test_a_changed_table_is_not_an_error
-    order = ->(name) { post { add(name) && Item.where(name: 'x').to_a } }
-    %w[a b].each(&order)
-    Item.connection.execute('ALTER TABLE items ADD COLUMN added integer')
-    assert_outcome 201, %w[a b c], order.call('c')
-  ensure
-    OBSERVER.exec('ALTER TABLE items DROP COLUMN IF EXISTS added')
-    Item.connection_pool.disconnect!
+    assert_match(/runs once per request.*deadlock_detected/, log)
   end
 
   private

@@ -16,7 +16,6 @@ Server.create_database('shop')
 ENV['DATABASE_URL'] = 'postgresql:///shop?checkout_timeout=120'
 
 require_relative 'support/shop'
-require_relative 'support/short_attempts'
 
 # Sends requests to handlers that a test gives as blocks, and looks at the database.
 class RequestTest < Minitest::Test
@@ -55,12 +54,13 @@ class RequestTest < Minitest::Test
   # The middleware around a Rack application that has no routes.
   def rack_app(**options)
     handler = ->(_env) { [201, {}, ['{}']] }
-    PgIdempotency.new(handler, principal: ->(env) { env['test.user'] }, **options)
+    PgIdempotency.new(handler, principal: ->(env) { env['test.user'] }, atomic: true, **options)
   end
 
   # The middleware around the routes of the application, without the rest of Rails.
   def routes_with(**options)
-    PgIdempotency.new(Shop.routes, principal: ->(env) { env['test.user'] }, **options)
+    PgIdempotency.new(Shop.routes, principal: ->(env) { env['test.user'] }, atomic: true,
+                                   **options)
   end
 
   # Returns the lines that the server logs for the block, with all statements and parameters.

@@ -6,26 +6,7 @@ class TimeLimitsTest < RequestTest
   LIMITS =
     /idempotency.idle_timeout.*idle_in_transaction_session_timeout.*transaction_timeout.*pooler/
 
-  def setup
-    super
-    ShortAttempts.seconds = 0 # each attempt is a long one
-  end
-
-  def teardown
-    ShortAttempts.seconds = ShortAttempts::IN_TESTS
-    super
-  end
-
-  def test_an_attempt_of_more_than_a_second_is_not_repeated
-    ShortAttempts.seconds = nil
-    runs = 0
-    response = post { add("run #{runs += 1}") && sleep(1) && lose_connection }
-    assert_equal [503, 1, []], [response.status, runs, items]
-    assert_match(%r{POST /items lost its connection.*#{LIMITS}.* atomic: false}, log)
-  end
-
-  def test_an_idle_limit_counts_even_if_the_attempt_was_short
-    ShortAttempts.seconds = ShortAttempts::IN_TESTS
+  def test_an_idle_limit_is_named_in_the_log
     # Each new connection has the limit, so the handler never waits on one without it.
     ENV['PGOPTIONS'] = '-c idle_in_transaction_session_timeout=2s'
     Item.connection_pool.disconnect!
@@ -36,26 +17,20 @@ class TimeLimitsTest < RequestTest
       sql('SELECT 1')
     end
     assert_equal [503, 1, []], [response.status, runs, items]
-    assert_match(LIMITS, log)
+    assert_match(%r{POST /items lost its connection.*#{LIMITS}.* atomic: false}, log)
   ensure
     ENV.delete('PGOPTIONS')
     Item.connection_pool.disconnect!
   end
 
-  def test_the_sqlstate_of_a_time_limit_counts_even_if_the_attempt_was_short
-    ShortAttempts.seconds = ShortAttempts::IN_TESTS
+  def test_the_sqlstate_of_a_time_limit_is_named_in_the_log
     runs = 0
     response = post { (runs += 1) && fail_with("SQLSTATE '25P04'") }
     assert_equal [503, 1], [response.status, runs]
     assert_match(LIMITS, log)
   end
 
-  def test_a_long_attempt_is_repeated_after_a_conflict
-    response = post { first_attempt? ? fail_with('serialization_failure') : add('a') }
-    assert_outcome 201, %w[a], response
-  end
-
-  def test_a_long_step_is_not_repeated
+  def test_the_log_suggests_to_wait_between_steps
     runs = 0
     response = post('/payments') { step('wait') { (runs += 1) && lose_connection } }
     assert_equal [503, 1], [response.status, runs]
@@ -81,11 +56,11 @@ class TimeLimitsTest < RequestTest
     end
   end
 
-  def test_a_long_attempt_whose_commit_has_succeeded_gets_its_response
+  def test_a_handler_whose_commit_has_succeeded_gets_its_response
     assert_equal [201, 1, %w[a]], after_commit_meets(:lose_reply)
   end
 
-  def test_a_long_attempt_whose_commit_has_failed_is_not_repeated
+  def test_a_handler_whose_commit_has_failed_is_not_repeated
     assert_equal [503, 1, []], after_commit_meets(:lose_request)
     assert_match(LIMITS, log)
   end

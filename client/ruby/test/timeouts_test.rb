@@ -179,7 +179,7 @@ class TimeoutsTest < RequestTest
     assert_outcome 503, %w[later], response
   end
 
-  def keyed(app) = PgIdempotency.new(app, principal: ->(env) { env['test.user'] })
+  def keyed(app) = PgIdempotency.new(app, principal: ->(env) { env['test.user'] }, atomic: true)
 
   private
 

@@ -104,7 +104,7 @@ class TransactionControlTest < RequestTest
 
   def test_a_handler_can_send_a_keyed_request_through_the_middleware
     inner = PgIdempotency.new(->(_env) { Item.create!(name: 'b') && [201, {}, []] },
-                              principal: ->(_env) { 42 })
+                              principal: ->(_env) { 42 }, atomic: true)
     send_inner = -> { post(app: inner) }
     response = post do
       sql("INSERT INTO items (name) VALUES ('a')")

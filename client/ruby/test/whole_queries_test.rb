@@ -34,13 +34,13 @@ class WholeQueriesTest < OwnCommitsCase
     assert_equal [:outcome_unknown, %w[a]], [outcome, items]
   end
 
-  def test_a_rescued_conflict_gets_a_new_attempt
+  def test_a_rescued_conflict_asks_for_a_retry
     response = post do
-      first_attempt? ? TwoCalls.run('DO $$ BEGIN RAISE serialization_failure; END $$') : add('a')
+      TwoCalls.run('DO $$ BEGIN RAISE serialization_failure; END $$')
     rescue PG::TRSerializationFailure
       head :conflict
     end
-    assert_outcome 201, %w[a], response
+    assert_outcome 503, [], response
   end
 
   def test_a_request_without_a_key_sends_its_statements_as_before

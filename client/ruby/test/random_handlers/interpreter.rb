@@ -133,10 +133,7 @@ module RandomHandlers
       end
     end
 
-    # An accident that only the first attempt behind the gem has.
-    def do_conflict(_action)
-      sql('DO $$ BEGIN RAISE serialization_failure; END $$') if @idempotency&.attempt == 1
-    end
+    def do_conflict(_action) = sql('DO $$ BEGIN RAISE serialization_failure; END $$')
 
     def do_rescue(action)
       run(action)

@@ -57,7 +57,7 @@ module RandomHandlers
 
     def behind_gem(program)
       handler = Interpreter.new(program)
-      app = PgIdempotency.new(handler, principal: ->(_env) { 'random' })
+      app = PgIdempotency.new(handler, principal: ->(_env) { 'random' }, atomic: true)
       key = Internal::Keys.random
       @has_leaked = false
       first = send_request(app, handler, key)
@@ -80,11 +80,18 @@ module RandomHandlers
     end
 
     def compare(plain, keyed, kept)
-      return compare_other_ending(keyed, kept) unless keyed.ending == plain.ending
+      return compare_other_ending(keyed, kept) unless same_ending?(plain, keyed)
       return different('the handler saw other values or errors') unless keyed.seen == plain.seen
       return compare_effects(plain, keyed) if plain.success?
 
       effect_of(keyed) == kept.last ? SAME : different('an error has an effect')
+    end
+
+    # Behind the gem, a conflict becomes a 503.
+    def same_ending?(plain, keyed)
+      return keyed.ending == plain.ending unless plain.ending == ActiveRecord::SerializationFailure
+
+      keyed.error.nil? && keyed.ending.first == 503
     end
 
     def effect_of(run) = Kept.new(inside(run.rows), run.hooks)

@@ -11,7 +11,6 @@ module RandomHandlers
       private
 
       def do_set_local(action) = sql(SETTINGS.fetch(action['name']))
-      def do_conflict(_action) = sql('DO $$ BEGIN RAISE serialization_failure; END $$')
       def do_step(action) = run(action)
 
       # Otherwise it would race with the response. The handler gets the error of the thread.

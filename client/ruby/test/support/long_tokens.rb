@@ -18,6 +18,7 @@ BODIES = {
   depth: [%(#{'{"b":0,"a":[1,' * 500}"#{'a' * LENGTH}"#{']}' * 500}),
           %(#{'{"a":[1,' * 500}"#{'a' * LENGTH}"#{'],"b":0}' * 500})]
 }.freeze
+LIMITS = PgIdempotency::BodyLimits.new(PgIdempotency::BodyLimits::FULL_SCALE)
 DIGITS = ('1' * LENGTH).freeze
 UPLOAD = "--x\r\nContent-Disposition: form-data;#{' ' * LENGTH}name=a\r\n\r\nb\r\n--x--".freeze
 
@@ -36,9 +37,9 @@ end
 used = File.read('/proc/self/status')[/VmData:\s*(\d+)/, 1].to_i * 1024
 Process.setrlimit(:DATA, used + (20 * LENGTH))
 BODIES.each do |name, (body, canonical)|
-  check(name) { PgIdempotency::CanonicalJson.of(body) == canonical }
+  check(name) { PgIdempotency::CanonicalJson.of(body, [], LIMITS) == canonical }
   check("count of #{name}") do
-    PgIdempotency::JsonCounter.new(body.b, PgIdempotency::BodyLimits.new).worth_parsing?
+    PgIdempotency::JsonCounter.new(body.b, LIMITS).worth_parsing?
   end
 end
 check(:index_of_a_field) { form("a[#{DIGITS}]=b").covered.end_with?("#{DIGITS}] 1:b\n") }

@@ -30,7 +30,7 @@ class Shop < Rails::Application
   config.active_storage.service_configurations =
     { 'disk' => { 'service' => 'Disk', 'root' => FILES } }
   config.middleware.use EarlyRoutes
-  config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] },
+  config.middleware.use PgIdempotency, principal: ->(env) { env['test.user'] }, atomic: true,
                                        routes: { '/own/**' => { atomic: false } }
 end
 
@@ -56,7 +56,6 @@ class ItemsController < ActionController::Base
   def add(name, &hook) = Item.create!(name: name, hook: hook)
   def sql(text) = Item.connection.execute(text)
   def raw = Item.connection.raw_connection
-  def first_attempt? = request.idempotency.attempt == 1
   def fail_with(condition) = sql("DO $$ BEGIN RAISE #{condition}; END $$")
   def lose_connection = sql('SELECT pg_terminate_backend(pg_backend_pid())')
 

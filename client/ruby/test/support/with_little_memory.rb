@@ -32,7 +32,7 @@ def part(parameters)
 end
 
 def status_of(type, input, key: Internal::Keys.random, body: ['{}'])
-  app = PgIdempotency.new(->(_env) { [201, {}, body] }, principal: ->(_env) { 42 })
+  app = PgIdempotency.new(->(_env) { [201, {}, body] }, principal: ->(_env) { 42 }, atomic: true)
   app.call({ 'REQUEST_METHOD' => 'POST', 'PATH_INFO' => '/', 'CONTENT_TYPE' => type,
              'HTTP_IDEMPOTENCY_KEY' => key, 'rack.input' => input }.compact).first
 rescue TypeError, NoMemoryError => e

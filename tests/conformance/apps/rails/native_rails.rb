@@ -72,11 +72,6 @@ class NativeController < ActionController::API
     json
   end
 
-  def changed
-    write(params[:name] << '!')
-    json
-  end
-
   def upload
     write(params[:file].read)
     json

@@ -12,18 +12,14 @@ class PgIdempotency
       Run bin/rails db:migrate. If no controller calls idempotent yet, do that after your authentication.
       With the authentication that Rails generates:
 
-        idempotent principal: -> { Current.user.id if authenticated? }, key_format: :text,
-                   max_body_values: 300_000,
-                   atomic: false, routes: { 'POST /orders' => { atomic: true } }
+        idempotent principal: -> { Current.user.id if authenticated? }
 
       With Devise, or anything else that has current_user:
 
-        idempotent principal: -> { current_user&.id }, key_format: :text,
-                   max_body_values: 300_000,
-                   atomic: false, routes: { 'POST /orders' => { atomic: true } }
+        idempotent principal: -> { current_user&.id }
 
-      With atomic: false, your controllers commit as they do today. Give atomic: true to a route
-      whose writes should all be undone when it fails.
+      Your controllers commit as they do without a key. Give the rule atomic: true to a route whose
+      writes should all be undone when it fails.
     TEXT
 
     desc 'Writes a migration that installs or updates the functions and tables of pg_idempotency.'

@@ -32,22 +32,19 @@ class PgIdempotency
         @options[name] = in_controller(options[name])
       end
       @rest = rest
-      @path_parameters = @request.path_parameters.deep_dup
       @headers = controller.response.headers.to_hash.deep_dup
-      @has_run = false
-      # Whether the first controller has run to its end, and nothing replaced it.
-      @has_returned = false
+      @has_returned = false # whether the action has run to its end
       @offered_error = nil
-      @is_rescued = false # whether rescue_from has made the response of the last attempt
+      @is_rescued = false # whether rescue_from has made the response
       @rescued_response = nil
-      @earlier_headers = nil # the EarlierHeaders of the last attempt
-      @error_after_part = nil # an error of the last attempt, after it wrote to response.stream
+      @earlier_headers = nil
+      @error_after_part = nil # an error of the action, after it wrote to response.stream
       @unstored_headers = {}
     end
 
     def run
       return @rest.call if SAFE_METHODS.include?(@env['REQUEST_METHOD'])
-      return @env[RUNNING].run_rest_of(@controller, &@rest) if @env[RUNNING]
+      return @rest.call if @env[RUNNING] # the action has called another controller
 
       refuse(CLAIMED) if claimed?
       response = exchange
@@ -85,22 +82,6 @@ class PgIdempotency
     # Exceptions print `inspect`, so leave out the Rack environment.
     def inspect = "#<#{self.class}>"
 
-    protected
-
-    # The block runs the later callbacks and the action of an attempt's controller.
-    def run_rest_of(controller)
-      return yield if @earlier_headers # the action has called another controller
-
-      @earlier_headers = EarlierHeaders.new(controller)
-      begin
-        yield
-      rescue StandardError => e
-        @error_after_part = e if controller.response.committed?
-        raise
-      end
-      @earlier_headers.handler_returned
-    end
-
     private
 
     def holds_stored_response?
@@ -118,7 +99,7 @@ class PgIdempotency
 
     def exchange
       @env[RUNNING] = self
-      rest = ->(_env) { claimed? ? attempt : without_key }
+      rest = ->(_env) { claimed? ? with_key : without_key }
       Exchange.new(rest, @env, @options, late_user_remedy: MissingUser::MOVE_LINE).respond
     rescue StandardError, Halt
       clear_response(@headers) if claimed? # rescue_from can then render
@@ -126,7 +107,6 @@ class PgIdempotency
     ensure
       @env.delete(RUNNING)
       @env['idempotency'] = Context.new(@options)
-      @request.path_parameters = @path_parameters unless @env.key?(Compat::PATH_PARAMETERS)
     end
 
     def live? = @controller.is_a?(ActionController::Live)
@@ -136,41 +116,32 @@ class PgIdempotency
       Rendered.new(@controller.response.status) # the controller may have an action named status
     end
 
-    def attempt
+    def with_key
       refuse(LIVE) if live?
-      status, headers, body = @has_run ? in_new_controller : in_first_controller
+      status, headers, body = run_action
       # After a part, rescue_from cannot change the status, which would commit half of the work.
       raise @error_after_part if @error_after_part && status < 400 && !OwnCommits::Attempt.current
 
-      @unstored_headers = @earlier_headers&.among(headers) || {}
+      @unstored_headers = @earlier_headers.among(headers)
       [status, headers.except(*@unstored_headers.keys), body]
     rescue StandardError => e
       @offered_error = e unless live?
       raise
     end
 
-    def in_first_controller
-      @has_run = true
+    def run_action
+      @earlier_headers = EarlierHeaders.new(@controller)
       begin
-        run_rest_of(@controller, &@rest)
+        @rest.call
+        @earlier_headers.handler_returned
         @has_returned = true
       rescue StandardError => e
+        @error_after_part = e if @controller.response.committed?
         @controller.rescue_with_handler(e) or raise
         @offered_error = e
         @is_rescued = true
       end
       @controller.response.to_a
-    end
-
-    # A further attempt gets a new controller, because the first controller has records and other
-    # state from an attempt that was rolled back.
-    def in_new_controller
-      @has_returned = @is_rescued = false
-      @offered_error = @earlier_headers = @error_after_part = nil
-      request = ActionDispatch::Request.new(@env)
-      request.path_parameters = @path_parameters.deep_dup
-      type = @controller.class
-      type.new.dispatch(@controller.action_name, request, type.make_response!(request))
     end
 
     # With own commits, a stream comes as a plain Rack response. The key is closed when the stream

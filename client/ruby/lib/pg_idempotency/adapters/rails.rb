@@ -49,10 +49,9 @@ class PgIdempotency
     # authenticate. The options are the same as for the middleware, but all functions except
     # on_event are evaluated in the controller:
     #
-    #   idempotent principal: -> { current_user&.id }, key_format: :text, atomic: false
+    #   idempotent principal: -> { current_user&.id }
     def idempotent(principal:, **options)
       checked = Options.of(principal: principal, **options)
-      Log.warn_at_start(NOT_CHOSEN) unless options.key?(:atomic)
       MissedRoutes.declare(checked)
       include Callbacks
       private define_method(:idempotency_options) { checked }

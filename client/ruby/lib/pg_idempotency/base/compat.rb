@@ -13,7 +13,6 @@ class PgIdempotency
     COOKIE_LISTS = %i[@cookies @set_cookies @delete_cookies].freeze
     ORIGIN = %r{\Ahttps?://[^/]*}i
     PATH_PARAMETERS = 'action_dispatch.request.path_parameters'.freeze
-    PARSED_REQUEST = %w[rack.request.form action_dispatch.request.].freeze
 
     module_function
 
@@ -68,7 +67,7 @@ class PgIdempotency
     # The fields of a body that Rack or Rails has parsed, or nil.
     def parsed_fields(env) = parsed_form(env) || env['action_dispatch.request.request_parameters']
 
-    def forget_parsed_request(env) = env.delete_if { |name, _| name.start_with?(*PARSED_REQUEST) }
+    def forget_flash(env) = env.delete('action_dispatch.request.flash_hash')
 
     # Returns a lambda that restores the cookie jar to its present state.
     def save_cookies(env)
@@ -138,11 +137,6 @@ class PgIdempotency
       response.request = controller.request
       controller.set_response!(response)
       controller.instance_variable_set(:@_response_body, nil)
-    end
-
-    # The values of all subclasses of CurrentAttributes that are in use.
-    def current_attributes
-      ActiveSupport::CurrentAttributes.send(:current_instances).values.map(&:attributes)
     end
 
     def request_id(env) = env['action_dispatch.request_id']

@@ -7,7 +7,7 @@ class PgIdempotency
   # Raised when the body of a request with a key exceeds a size limit. The client gets a 413.
   class TooLarge < RuntimeError; end
 
-  # Raised when all attempts have failed, or a further attempt is not safe. The client gets a 503.
+  # Raised after a temporary error that the gem cannot retry. The client gets a 503.
   class Exhausted < RuntimeError; end
 
   # Raised inside of a handler to stop it. Halt is not a StandardError, because a handler with

@@ -11,7 +11,6 @@ class PgIdempotency
     WARNED_MAX = 1000
     WARNED_PAGES = Concurrent::Set.new
     PAGES_MAX = 100
-    WARNED_AT_START = Concurrent::Set.new
     ROUTE_LENGTH_MAX = 200
     VALUE_LENGTH_MAX = 200
     BROAD_PATTERN = "A rule should name the path, because this route's pattern also matches " \
@@ -26,15 +25,6 @@ class PgIdempotency
     def self.quoted(value)
       text = value.to_s.dup.force_encoding(Encoding::UTF_8).scrub[0, VALUE_LENGTH_MAX]
       %("#{text.gsub(/["\\]/) { |character| "\\#{character}" }}")
-    end
-
-    # Logs the warning once per process. Prefers Rails' logger, because Active Record may not be
-    # loaded yet, and Rails decides when to load it.
-    def self.warn_at_start(text)
-      return unless WARNED_AT_START.add?(text)
-
-      logger = defined?(::Rails.logger) ? ::Rails.logger : ActiveRecord::Base.logger
-      (logger || Logger.new($stderr)).warn(text)
     end
 
     def initialize(env)

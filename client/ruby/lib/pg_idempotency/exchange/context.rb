@@ -1,31 +1,27 @@
 # The object that handlers find as request.idempotency.
-require 'pg_idempotency/base/errors'
 require 'pg_idempotency/base/keys'
 require 'pg_idempotency/transaction/hooks'
 
 class PgIdempotency
-  # Each run of a handler gets a new Context. sig/pg_idempotency.rbs has the types.
+  # Each request gets a new Context. sig/pg_idempotency.rbs has the types.
   class Context
     # in_steps throws this tag if the request has no claimed key, and Exchange catches it.
     NEEDS_KEY = Object.new
-    STEPS_WITH_OWN_COMMITS = 'A controller in steps cannot have atomic: false. Give its route ' \
-                             'the rule atomic: true.'.freeze
 
-    # The number of this run of the handler, starting at 1. It is 0 in a request without a key.
-    attr_reader :attempt
-
-    def initialize(options, claim: nil, attempt: 0, steps: nil, own_commits: nil, on_secret: nil)
+    def initialize(options, claim: nil, steps: nil, own_commits: nil, on_secret: nil)
       @options = options
       @claim = claim
-      @attempt = attempt
       @steps = steps
       @own_commits = own_commits
       @on_secret = on_secret
       @in_steps = false
     end
 
+    # 1 in a request with a key, because a handler runs once per request, and otherwise 0.
+    def attempt = @claim ? 1 : 0
+
     # Returns a key for a call to another service, such as key('charge') for a payment provider. The
-    # key is the same in every attempt and every retry. Without an Idempotency-Key, it is random.
+    # key is the same in every retry. Without an Idempotency-Key, it is random.
     def key(purpose)
       return SecureRandom.uuid unless @claim
 
@@ -47,7 +43,7 @@ class PgIdempotency
       nil
     end
 
-    # With atomic: false, call mark_effect before an effect that the gem cannot see, such as a call
+    # With own commits, call mark_effect before an effect that the gem cannot see, such as a call
     # to a bank. If the handler then fails, a retry is refused and cannot repeat the effect. With
     # atomic: true, or without a key, mark_effect does nothing.
     def mark_effect
@@ -59,7 +55,6 @@ class PgIdempotency
     # route is excluded.
     def in_steps
       throw NEEDS_KEY unless @claim || @steps
-      raise Refused, STEPS_WITH_OWN_COMMITS if @own_commits
 
       @in_steps = true
       nil
@@ -71,6 +66,7 @@ class PgIdempotency
       raise 'step needs in_steps in its controller' unless @in_steps
       raise ArgumentError, 'step needs a block' unless block
 
+      @own_commits = nil # from here on, each step runs its own hooks
       @steps.run(name.to_s, &block)
     end
 

@@ -29,6 +29,9 @@ class PgIdempotency
                       'which undoes the writes of a failure, but also its counts of a rate ' \
                       'limit, holds locks longer, and needs jobs and emails to wait for ' \
                       'after_commit.'.freeze
+    NO_USER = 'requires a key, and refused one with a 401, because principal returned nil. ' \
+              'Authenticate before the gem runs, or return the id of a visitor from the option ' \
+              'guest. If the route needs no protection, give it the rule exclude: true.'.freeze
     PARTIAL_BODY = 'got less of its body than the client had announced, so the same key with ' \
                    'another file or field can get a replay. Earlier middleware has to leave the ' \
                    'whole body in rack.input: put Rack::RewindableInput::Middleware before one ' \
@@ -55,9 +58,11 @@ class PgIdempotency
 
       user = identify if @rules.key_required || @request.key?
       return with_key(user) if user
+      return refuse_without_user if @rules.key_required && @request.header_key
 
       catch(Context::NEEDS_KEY) { return without_key }
-      with_key(identify || refuse_steps_without_user)
+      user = identify
+      user ? with_key(user) : refuse_steps_without_user
     end
 
     # Exceptions print `inspect`, so leave out the Rack environment.
@@ -92,7 +97,14 @@ class PgIdempotency
       call_without_key
     end
 
+    def refuse_without_user
+      @log.warn(NO_USER)
+      or_problem { |store| refusal(:unknown_principal, store) }
+    end
+
     def refuse_steps_without_user
+      return refuse_without_user if @request.header_key
+
       error = Refused.new("#{route} runs in steps, but principal returned nil.")
       report_failure(500, error)
       raise error
@@ -156,11 +168,6 @@ class PgIdempotency
         MissingUser.new(@env, @options, @log, @late_user_remedy).explain
       end
       response
-    rescue StandardError => e
-      raise unless atomic? && Failure.of(e)&.lost?
-
-      report_failure(500, e)
-      problem(:outcome_unknown, e)
     end
 
     # If the request has also passed through a later Exchange, such as that of a controller behind
@@ -177,35 +184,49 @@ class PgIdempotency
     end
 
     def in_one_transaction(user)
-      or_problem(user) do |store, members|
-        keyed = KeyedTransaction.new(store, @lease, members, @events, @log,
-                                     single_attempt: @rules.single_attempt)
+      or_problem do |store|
+        members = members_for(user)
+        keyed = KeyedTransaction.new(store, @lease, members, @events, @log)
         turn = members.values_at(:tenant, :guest, :user, :key, :form_keys)
-        store.turns.take(turn) { run_in(keyed, new_handler) }
+        store.turns.take(turn) { response_to(keyed.run_handler(handler)) }
       end
     end
 
     # Only errors of the claim are rescued, so that an exception of the handler propagates as it
     # would without a key.
     def with_own_commits(user)
-      own_commits = nil
-      problem = or_problem(user) do |store, members|
-        own_commits = OwnCommits.new(store, @lease, new_handler, @events, @log)
+      own_commits = keyed = nil
+      problem = or_problem do |store|
+        members = members_for(user)
+        keyed = KeyedTransaction.new(store, @lease, members, @events, @log)
+        own_commits = OwnCommits.new(store, @lease, handler, @events, @log)
         own_commits.claim(members)
         nil
       end
-      return problem if problem
-
-      outcome = own_commits.respond
-      outcome.kind == :replaced ? in_place_of_handler(outcome.response) : outcome.response
+      problem || run_with_own_commits(own_commits, keyed)
     end
 
-    # Yields the Store and the members for idempotency_open. Returns a problem response if the wait
-    # for the key times out, the body is too large, or the database is unavailable.
-    def or_problem(user)
+    # From its first step on, a handler is treated as it is with atomic: true.
+    def run_with_own_commits(own_commits, keyed)
+      steps = Steps.new(keyed, @lease, @log)
+      outcome = own_commits.respond(steps)
+      case outcome.kind
+      when :responded then outcome.response
+      when :replaced then in_place_of_handler(outcome.response)
+      when :left then response_to(keyed.store_after_steps(outcome.response))
+      end
+    rescue Steps::Refusal => e
+      in_place_of_handler(Response.of(e.reply))
+    rescue StandardError => e
+      steps.begun? ? after_error(e) : raise
+    end
+
+    # Yields the Store. Returns a problem response if the wait for the key times out, the body is
+    # too large, or the database is unavailable.
+    def or_problem
       @events = new_events
       store = Retry.new.run { Store.of(@lease, @log) }
-      yield store, members_for(user)
+      yield store
     rescue Turns::TimedOut
       refusal(:request_in_progress, store)
     rescue BodyLimits::Exceeded => e
@@ -216,10 +237,10 @@ class PgIdempotency
       after_error(e)
     end
 
-    def new_handler = Handler.new(@app, @request, @options, @rules, @log)
+    def handler = @handler ||= Handler.new(@app, @request, @options, @rules, @log)
 
-    def run_in(keyed, handler)
-      outcome = keyed.run_handler(handler)
+    # Takes the Outcome of a KeyedTransaction.
+    def response_to(outcome)
       case outcome.kind
       when :committed, :found_committed
         handler.stored(outcome.result)
@@ -248,6 +269,7 @@ class PgIdempotency
       @log.warn(PARTIAL_BODY) if @request.partial?
       members.merge(
         **user,
+        existing_handler: true,
         tenant: id_from(:tenant, 'tenant')&.then { |tenant| Keys.user(tenant) },
         ttl: @rules.ttl,
         key_format: @options.key_format,
@@ -260,19 +282,17 @@ class PgIdempotency
     def after_error(error)
       is_unavailable = Retry.unavailable?(error)
       report_failure(is_unavailable ? 503 : Compat.status_of(error), error)
-      return problem(:service_unavailable, error) if is_unavailable
+      return unavailable(error) if is_unavailable
 
       advice = Failure.of(error)&.advice
       raise advice ? Refused.new("#{route} committed nothing: #{advice}") : error
     end
 
-    def problem(code, error = nil)
+    def unavailable(error)
       correlation_id = @request.correlation_id
-      if error
-        reason = [error.message, error.cause&.message].compact.uniq.join(' ')
-        @log.error("#{code} #{reason} (Correlation-Id #{correlation_id})")
-      end
-      in_place_of_handler(Response.problem(code, correlation_id))
+      reason = [error.message, error.cause&.message].compact.uniq.join(' ')
+      @log.error("service_unavailable #{reason} (Correlation-Id #{correlation_id})")
+      in_place_of_handler(Response.problem(:service_unavailable, correlation_id))
     end
 
     # Prepares a response that does not come from the handler. If the key came from a form, some

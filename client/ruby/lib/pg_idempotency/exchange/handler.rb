@@ -7,7 +7,7 @@ require 'pg_idempotency/http/cookies'
 require 'pg_idempotency/http/response'
 
 class PgIdempotency
-  # A handler can run more than once. Call prepare before each run.
+  # Call prepare before the handler runs.
   class Handler
     DROPPED_COOKIE = 'set a cookie, and a replay lacks the cookie %s. If a retry needs it and it ' \
                      'is no credential, list it in replay_cookies. A login belongs on a route ' \
@@ -27,14 +27,14 @@ class PgIdempotency
       @current = nil
     end
 
-    # Restores the request as the client sent it, and gives it a new request.idempotency.
-    def prepare(claim:, attempt:, steps: nil, own_commits: nil)
-      @request.reset
+    # Gives the request the request.idempotency of its key.
+    def prepare(claim:, steps:, own_commits: nil)
+      @request.remember
       @earlier_cookies = Cookies.names(@env, @env['action_controller.instance']&.response)
       @has_secret = @rules.one_time_secret
       on_secret = -> { @has_secret = true }
-      context = Context.new(@options, claim: claim, attempt: attempt, steps: steps,
-                                      own_commits: own_commits, on_secret: on_secret)
+      context = Context.new(@options, claim: claim, steps: steps, own_commits: own_commits,
+                                      on_secret: on_secret)
       @env['idempotency'] = context
       @current = Current::Request.new(context, own_commits)
     end

@@ -1,7 +1,7 @@
 # Runs a request with atomic: true, or a step, as docs/protocol.md says: open, run, close and
-# commit, with all attempts. The replies of the SQL functions say what comes next.
+# commit. The replies of the SQL functions say what comes next. We repeat our own statements after a
+# temporary error, but never the handler, because a rollback does not undo what it did in memory.
 require 'pg_idempotency/base/limits'
-require 'pg_idempotency/exchange/earlier_records'
 require 'pg_idempotency/exchange/steps'
 require 'pg_idempotency/store/retry'
 require 'pg_idempotency/store/store'
@@ -15,17 +15,12 @@ class PgIdempotency
     NO_STATEMENT = 'ran no statement in its transaction. If it wrote to the database, it used ' \
                    'another connection, and a retry can write again. With the rule atomic: ' \
                    'false, the gem watches all connections of the gem pg.'.freeze
-    CUT_OFF = 'lost its connection, and does not run again, because a time limit may have ended ' \
-              'it: idempotency.idle_timeout, idle_in_transaction_session_timeout, ' \
-              'transaction_timeout, or that of a pooler. If so, raise that limit.'.freeze
+    CUT_OFF = 'lost its connection. A time limit may have ended it: idempotency.idle_timeout, ' \
+              'idle_in_transaction_session_timeout, transaction_timeout, or that of a pooler. If ' \
+              'so, raise that limit.'.freeze
     WAIT_BETWEEN_STEPS = 'Or let the controller wait between its steps.'.freeze
     HOOKS_LOST = 'may have committed, but its hooks did not run.'.freeze
-    SINGLE = 'The handler cannot run again, because the route has the rule single_attempt.'.freeze
-    CHANGED = 'The handler cannot run again, because it has changed a record that was loaded ' \
-              'before it. Load the record in the handler, or give the route the rule atomic: ' \
-              'false.'.freeze
-
-    Attempt = Struct.new(:transaction, :claim, :number, keyword_init: true)
+    RUNS_ONCE = 'A handler runs once per request, so the client has to retry.'.freeze
 
     # reply is the server's last reply, and result comes from the work if it ran. The kinds are:
     #
@@ -56,73 +51,27 @@ class PgIdempotency
     Doubt = Struct.new(:claim, :result, :hooks, keyword_init: true)
 
     # request has the members for idempotency_open.
-    def initialize(store, lease, request, events, log, single_attempt:)
+    def initialize(store, lease, request, events, log)
       @store = store
       @lease = lease
       @request = request
       @events = events
       @log = log
-      @single_attempt = single_attempt
-      @has_run = false
       @objection = nil # the reason why the work cannot run again
       @retry = Retry.new
       @doubt = nil
-      @steps = nil # the Steps of the last run of the handler
+      @steps = nil
     end
 
     # Returns an Outcome that is :committed, :found_committed, :not_stored or :replaced.
     def run_handler(handler)
-      outcome = unless_a_step_ends_it do
-        run(EarlierRecords.of_request(handler.env)) { |attempt| lend_to(handler, attempt) }
+      @steps = Steps.new(self, @lease, @log)
+      outcome = @steps.unless_ended do
+        run { |transaction, claim| lend_to(handler, transaction, claim) }
       end
       outcome.kind == :left ? store_after_steps(outcome.result) : outcome
     rescue Steps::Refusal => e
       Outcome.new(kind: :replaced, reply: e.reply)
-    end
-
-    def for_step(name)
-      KeyedTransaction.new(@store, @lease, @request.merge(step: name), @events.of_step(name), @log,
-                           single_attempt: @single_attempt)
-    end
-
-    # The block gets an Attempt, and returns a Response or a Steps::Result. Returns the last
-    # Outcome.
-    def run(earlier_records)
-      attempts do |attempt|
-        raise Exhausted, @objection if @objection
-        raise Exhausted, CHANGED if @has_run && !earlier_records.unchanged?
-
-        @lease.check_session
-        @has_run = true
-        @objection = SINGLE if @single_attempt
-        @events.report(:started)
-        yield attempt
-      end
-    end
-
-    private
-
-    # If a step has ended the request, its exception overrides whatever the handler does afterwards.
-    def unless_a_step_ends_it
-      begin
-        outcome = yield
-      rescue Halt, StandardError
-        raise unless @steps&.ending
-      end
-      raise @steps.ending if @steps&.ending
-
-      outcome
-    end
-
-    def lend_to(handler, attempt)
-      transaction = attempt.transaction
-      @steps = Steps.new(self, transaction, @lease, @log, handler.env)
-      handler.prepare(claim: attempt.claim, attempt: attempt.number, steps: @steps)
-      response = transaction.lend { handler.run }
-      raise @steps.ending if @steps.ending
-
-      @log.warn(NO_STATEMENT) unless response.error? || transaction.used?
-      response
     end
 
     # Opens the request again, with attempts of its own, and closes it with this response.
@@ -131,6 +80,35 @@ class PgIdempotency
       @objection = nil
       @retry = Retry.new
       attempts { response }
+    end
+
+    def for_step(name)
+      KeyedTransaction.new(@store, @lease, @request.merge(step: name), @events.of_step(name), @log)
+    end
+
+    # The block gets the Transaction and the claim, and returns a Response or a Steps::Result. It
+    # runs at most once. Returns the last Outcome.
+    def run
+      attempts do |transaction, claim|
+        raise Exhausted, @objection if @objection
+
+        @lease.check_session
+        @objection = RUNS_ONCE
+        @events.report(:started)
+        yield transaction, claim
+      end
+    end
+
+    private
+
+    def lend_to(handler, transaction, claim)
+      @steps.before_first { transaction.leave }
+      handler.prepare(claim: claim, steps: @steps)
+      response = transaction.lend { handler.run }
+      raise @steps.ending if @steps.ending
+
+      @log.warn(NO_STATEMENT) unless response.error? || transaction.used?
+      response
     end
 
     def attempts(&work)
@@ -151,7 +129,6 @@ class PgIdempotency
       transaction = nil
       begin
         in_one_piece { transaction = Transaction.new(@lease, @log) }
-        transaction.forget_prepared_statements if @retry.stale_plan?
         outcome = follow(transaction, &work)
       ensure
         finish(transaction) if transaction
@@ -181,7 +158,7 @@ class PgIdempotency
     def run_and_close(transaction, claim)
       @doubt&.hooks&.after_lost_commit(@events) # the key is free, so that COMMIT has failed
       @doubt = nil
-      result = yield Attempt.new(transaction: transaction, claim: claim, number: @retry.attempt)
+      result = yield transaction, claim
       return Outcome.new(kind: :left, result: result) if transaction.state == :left
       return Outcome.new(kind: :not_stored, result: result) if result.unrouted?
 
@@ -222,8 +199,7 @@ class PgIdempotency
       raise error if transaction&.state == :left # each step has attempts of its own
 
       Store.log_missing_grant(error, @lease, @log) if error.equal?(transaction&.call_error)
-      failure = Failure.of(error)
-      if failure && transaction&.cut_off?(failure)
+      if @objection && Failure.of(error)&.ends_session?
         @objection = "#{@log.route} #{CUT_OFF} #{remedy_for_time_limit}"
         return Outcome.new(kind: :again, error: error) # only to ask for the outcome of a COMMIT
       end

@@ -3,16 +3,17 @@
 #
 #   principal, guest, tenant   functions that return an id or nil, see docs/packages.md
 #   routes                     rules by pattern, or a function that returns the rules or nil
-#   atomic                     false lets handlers commit by themselves; a route's rule overrides it
-#   key_format                 :uuidv7, :uuid or :text; overrides the database's setting key_format
+#   atomic                     true runs a handler in one transaction; a route's rule overrides it
+#   key_format                 :uuidv7, :uuid or :text; by default any text is a key, unless the
+#                              database's setting key_format chooses a format
 #   header                     the name of the header with the key, by default Idempotency-Key
 #   connection_class           the class that calls connects_to for the database with the keys
 #   database_timeout           the seconds that the gem waits for the reply to one of its own
 #                              statements, plus any wait for a key; by default 60, and no limit for
 #                              a commit, which may be waiting for a synchronous standby
-#   max_body_values            the most names and values in the JSON of a request with a key, by
-#                              default 3,000,000; the other limits on a body scale with it, see
-#                              client/docs/limits.md
+#   max_body_values            the most names and values of JSON that the gem parses, by default
+#                              100,000; a larger body is compared byte for byte. The other limits on
+#                              a body scale with it, see client/docs/limits.md
 #   create_principals          with false, unknown users get a 401 and are not added to principals
 #   action                     a function that names the operation, by default its method and path
 #   on_event                   gets each Event of a keyed request: kind, action, status, error
@@ -22,12 +23,6 @@ require 'pg_idempotency/fingerprint/body_limits'
 
 class PgIdempotency
   KEY_FORMATS = %w[uuidv7 uuid text].freeze
-  NOT_CHOSEN = 'pg_idempotency runs each request with a key in one transaction, because the ' \
-               'option atomic is not set. An error response then undoes all writes of the ' \
-               'request, even a count of failed logins, and its locks are held until it ' \
-               'responds. Pass atomic: false, and give the rule atomic: true to the routes that ' \
-               'you have checked. Or pass atomic: true to keep one transaction for all ' \
-               'routes.'.freeze
   UNSET = Object.new.freeze
 
   Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
@@ -36,7 +31,7 @@ class PgIdempotency
     # Raises an ArgumentError if an option is missing, unknown or invalid.
     def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base',
                 create_principals: true, action: nil, on_event: nil, routes: {},
-                header: 'Idempotency-Key', key_format: nil, atomic: true, database_timeout: UNSET,
+                header: 'Idempotency-Key', key_format: nil, atomic: false, database_timeout: UNSET,
                 max_body_values: BodyLimits::DEFAULT)
       unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
         raise ArgumentError, "header: #{header.inspect} is not the name of a header"

@@ -5,6 +5,7 @@ require 'pg_idempotency/fingerprint/body'
 
 class PgIdempotency
   class Routes
+    # single_attempt has no effect, because every handler runs once per request.
     Rules = Struct.new(:exclude, :key_required, :ttl, :one_time_secret, :ignored_fields,
                        :single_attempt, :atomic, :temporary_statuses, :replay_cookies,
                        keyword_init: true)

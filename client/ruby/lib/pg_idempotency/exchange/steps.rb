@@ -1,12 +1,11 @@
 # Runs a handler in steps. Each step is a transaction that stores its result for retries.
 require 'active_support/json'
 require 'pg_idempotency/base/limits'
-require 'pg_idempotency/exchange/earlier_records'
 require 'pg_idempotency/http/request'
 require 'pg_idempotency/store/retry'
 
 class PgIdempotency
-  # The steps of one run of a handler.
+  # The steps of one request.
   class Steps
     # Ends the request when the SQL functions answer a step with a response for the client.
     class Refusal < StandardError
@@ -53,22 +52,42 @@ class PgIdempotency
     # The exception that ends the request, even if the handler rescues it.
     attr_reader :ending
 
-    # transaction is the request's own Transaction, which is rolled back when the first step begins.
-    def initialize(keyed, transaction, lease, log, env)
+    # Create the object before the request's own transaction begins, if it has one.
+    def initialize(keyed, lease, log)
       @keyed = keyed
-      @transaction = transaction
       @lease = lease
       @log = log
-      @env = env
+      @depth = lease.open_transactions
       @thread = Thread.current
+      @before_first = nil
       @names = []
       @ending = nil
     end
 
+    # The block runs when the first step begins, and gives up the key of the request.
+    def before_first(&block)
+      @before_first = block
+    end
+
+    def begun? = @names.any?
+
+    # The block runs the handler. If a step has ended the request, its exception overrides whatever
+    # the handler does afterwards.
+    def unless_ended
+      begin
+        result = yield
+      rescue Halt, StandardError
+        raise unless @ending
+      end
+      raise @ending if @ending
+
+      result
+    end
+
     def run(name, &block)
       admit(name)
-      outcome = @keyed.for_step(Request.text(name)).run(EarlierRecords.of_step(@env)) do |attempt|
-        attempt.transaction.lend { Result.new(block.call) }
+      outcome = @keyed.for_step(Request.text(name)).run do |transaction, _claim|
+        transaction.lend { Result.new(block.call) }
       end
       # A step can succeed although its connection was lost during the COMMIT. A new connection
       # lacks what the application had set on the old one, such as a tenant's search_path, so
@@ -87,13 +106,13 @@ class PgIdempotency
     def admit(name)
       stop(@ending) if @ending
       stop(Limits.error(:step_in_thread, @log)) unless Thread.current == @thread
-      @transaction.leave if @transaction.state == :lent
+      @before_first.call unless begun?
       stop(Limits.error(:step_in_transaction, @log)) if in_transaction?
       stop(Limits.error(:step_twice, @log)) if @names.include?(name)
       @names << name
     end
 
-    def in_transaction? = @lease.open_transactions > @transaction.depth
+    def in_transaction? = @lease.open_transactions > @depth
 
     def value_of(outcome)
       reply = outcome.reply

@@ -31,6 +31,7 @@ class PgIdempotency
     end
 
     def length = @input.length
+    def multipart? = @media_type.start_with?('multipart/') && !@boundary.empty?
     def form? = @media_type == URLENCODED || upload?
 
     # Returns the values of a form field. This runs before authentication, so it parses as little as
@@ -56,7 +57,6 @@ class PgIdempotency
 
     private
 
-    def multipart? = @media_type.start_with?('multipart/') && !@boundary.empty?
     def upload? = @media_type == UPLOAD && multipart?
     def delimiter = "--#{@boundary}".b
 

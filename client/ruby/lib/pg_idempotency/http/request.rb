@@ -1,4 +1,4 @@
-# Reads the keys and the fingerprint of a Rack request, and restores the request for each attempt.
+# Reads the keys and the fingerprint of a Rack request, and can undo a handler's cookies.
 require 'tempfile'
 require 'pg_idempotency/base/compat'
 require 'pg_idempotency/base/keys'
@@ -31,6 +31,7 @@ class PgIdempotency
       @is_partial = false
     end
 
+    def header_key = @env[@header]
     def key? = !header_key.nil? || form_key?
     def path = Compat.sent_path(@env)
     def default_action = "#{@env['REQUEST_METHOD']} #{@env['PATH_INFO']}"
@@ -71,10 +72,8 @@ class PgIdempotency
     # Whether the fingerprint that members has computed may lack a part of the body.
     def partial? = @is_partial
 
-    # Call reset before each run of the handler, which then gets the request as the client sent it.
-    def reset
-      return restore if @original
-
+    # Call remember before the handler runs, so that forget_handler can undo its changes.
+    def remember
       @session = session_values.deep_dup
       @restore_cookies = Compat.save_cookies(@env)
       @original = @env.dup
@@ -103,7 +102,6 @@ class PgIdempotency
     # which can undo a logout in another request.
     def session_values = @env['rack.session']&.dup&.to_hash
 
-    def header_key = @env[@header]
     def too_long? = @env['CONTENT_LENGTH'].to_i > Input::LENGTH_MAX
     def body = @body ||= body_from(-> { input })
 
@@ -111,25 +109,36 @@ class PgIdempotency
       Body.new(@env['CONTENT_TYPE'].to_s, rewound, ignored_fields: ignored_fields, limits: @limits)
     end
 
-    def fingerprint_of(body)
-      Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", body.covered)
+    def fingerprint_of(covered)
+      Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", covered)
+    end
+
+    # A body beyond the limits is too costly to parse, so its retry has to send the same bytes. That
+    # cannot work for an upload, whose boundary changes, or if a field has to stay out of the hash.
+    def fingerprints(ignored_fields)
+      decoded = ContentEncoding.decode(@env['HTTP_CONTENT_ENCODING'], Input.new(-> { input }))
+      parsed_fingerprints(decoded, ignored_fields)
+    rescue BodyLimits::Exceeded
+      raise if ignored_fields.present? || body.multipart?
+
+      [fingerprint_of(decoded || Input.new(-> { input }))]
     end
 
     # The first fingerprint is stored. The others match keys in older formats, or from before
     # the route had ignored fields.
-    def fingerprints(ignored_fields)
-      as_sent = [fingerprint_of(body), OlderFingerprint.of(@env, body)]
+    def parsed_fingerprints(decoded, ignored_fields)
+      as_sent = [fingerprint_of(body.covered), OlderFingerprint.of(@env, body)]
       if ignored_fields.present?
-        as_sent.unshift(fingerprint_of(body_from(-> { input }, ignored_fields)))
+        as_sent.unshift(fingerprint_of(body_from(-> { input }, ignored_fields).covered))
       end
-      (decoded_fingerprints(ignored_fields) + as_sent).uniq
+      (decoded_fingerprints(decoded, ignored_fields) + as_sent).uniq
     end
 
-    def decoded_fingerprints(ignored_fields)
-      encoding = @env['HTTP_CONTENT_ENCODING'] or return []
-      decoded = ContentEncoding.decode(encoding, Input.new(-> { input })) or return []
+    def decoded_fingerprints(decoded, ignored_fields)
+      return [] unless decoded
+
       [ignored_fields.to_a, []].uniq.map do |fields|
-        fingerprint_of(body_from(-> { StringIO.new(decoded) }, fields))
+        fingerprint_of(body_from(-> { StringIO.new(decoded) }, fields).covered)
       end
     end
 
@@ -189,8 +198,7 @@ class PgIdempotency
     end
 
     def restore
-      Compat.forget_parsed_request(@env.replace(@original))
-      @env['rack.input']&.rewind
+      Compat.forget_flash(@env.replace(@original))
       @restore_cookies.call
       session = @env['rack.session']
       return unless session && session_changed?

@@ -18,16 +18,14 @@ class PgIdempotency
         409, 'Conflict', 'A request with this Idempotency-Key is still running. Retry later.',
         { 'Retry-After' => '1' }
       ),
+      unknown_principal: Problem.new(
+        401, 'Unauthorized', 'The principal of this request does not exist.', {}
+      ),
       content_too_large: Problem.new(
         413, 'Content Too Large',
         'A request with an Idempotency-Key can have at most 2 GB, and its form fields at most 64 ' \
         'MB.',
         {}
-      ),
-      outcome_unknown: Problem.new(
-        500, 'Internal Server Error',
-        'The connection to the database was lost. Check whether the request took effect ' \
-        'before you send it again.', {}
       ),
       service_unavailable: Problem.new(
         503, 'Service Unavailable', 'The server is busy. Retry later.', { 'Retry-After' => '1' }
@@ -133,6 +131,12 @@ class PgIdempotency
       @incomplete = false
       @cookies = []
       @not_stored = false
+    end
+
+    # Later middleware changes the headers of the response that it gets.
+    def initialize_copy(original)
+      super
+      @headers = original.headers.dup
     end
 
     def from_handler? = @from_handler

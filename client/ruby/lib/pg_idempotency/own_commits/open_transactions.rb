@@ -5,7 +5,7 @@ require 'set'
 class PgIdempotency
   class OwnCommits
     # A middleware above ours can have a transaction open on another connection than the key's, and
-    # commit it after we have closed the key. Only the request's own fiber is followed, because the
+    # commit it after the handler's response. Only the request's own fiber is followed, because the
     # connection of another fiber may be in use at any moment.
     class OpenTransactions
       CURRENT = :pg_idempotency_open_transactions

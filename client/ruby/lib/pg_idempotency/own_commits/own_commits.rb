@@ -1,6 +1,7 @@
-# Runs a request with atomic: false, as docs/protocol.md says: claim the key, let the handler commit
+# Runs a request with own commits, as docs/protocol.md says: claim the key, let the handler commit
 # by itself, and close the key. The replies of the SQL functions say what comes next.
 require 'pg_idempotency/base/compat'
+require 'pg_idempotency/base/limits'
 require 'pg_idempotency/http/response'
 require 'pg_idempotency/own_commits/attempt'
 require 'pg_idempotency/own_commits/background'
@@ -9,6 +10,7 @@ require 'pg_idempotency/own_commits/effects'
 require 'pg_idempotency/own_commits/marked_commit'
 require 'pg_idempotency/own_commits/missing_connections'
 require 'pg_idempotency/own_commits/open_transactions'
+require 'pg_idempotency/own_commits/outer_commit'
 require 'pg_idempotency/own_commits/slow_attempts'
 require 'pg_idempotency/own_commits/stream'
 require 'pg_idempotency/own_commits/unknown_outcome'
@@ -26,14 +28,13 @@ class PgIdempotency
                    'committed a write, so its retries get that response. If the write was only ' \
                    'bookkeeping, list its table in the setting bookkeeping_tables. The right ' \
                    'response to such an error is a 5xx.'.freeze
-    OPEN_WRITES = 'responded with a success before it had committed its writes. A retry gets ' \
-                  'that response, even if they never commit. Open their transaction below ' \
-                  'PgIdempotency or idempotent.'.freeze
     LOST_MARK = 'had committed, but its key has lost that commit. Either PostgreSQL has lost it ' \
                 'in a crash or a failover, or somebody has deleted the key.'.freeze
+    FREE_KEY = { status: 503, temporary: true }.freeze
     FIRST_USE = Mutex.new
 
     # kind is :responded if the response is the handler's, and :replaced if it is the server's.
+    # It is :left if the handler has gone on in steps, and its response is not yet stored.
     Outcome = Struct.new(:kind, :response)
 
     # Other gems wrap the same methods with alias_method, which fails after a prepend, so we install
@@ -59,7 +60,8 @@ class PgIdempotency
       @attempt = nil
       @unknown_outcome = nil
       @exception = nil # of the handler
-      @has_open_writes = false
+      @steps = nil
+      @outer_commit = nil # an OuterCommit, if the handler has left writes for one
       @status_without_response = 500
     end
 
@@ -76,8 +78,10 @@ class PgIdempotency
       @unknown_outcome = UnknownOutcome.new(request, key.claim, @events, @log)
     end
 
-    # Call respond after claim. Returns an Outcome, or raises the exception of the handler.
-    def respond
+    # Call respond after claim. Returns an Outcome, or raises the exception of the handler or the
+    # one with which a step has ended the request.
+    def respond(steps)
+      @steps = steps
       return SLOW_ATTEMPTS.running(@request) { run_handler } if @attempt
 
       @events.report_reply(@reply)
@@ -90,9 +94,11 @@ class PgIdempotency
       is_reported = false
       outcome = unless_warden_throws { call_handler }
       is_reported = true
-      outcome.response.is_a?(Response) ? close_with(outcome.response) : outcome
+      return outcome if @steps.begun? || !outcome.response.is_a?(Response)
+
+      close_when_final(outcome.response)
     rescue StandardError => e
-      raise if is_reported
+      raise if is_reported || @steps.begun?
 
       is_reported = true
       after_exception(e)
@@ -102,7 +108,8 @@ class PgIdempotency
       raise
     ensure
       # The run is not yet reported if a timeout or a throw has ended it.
-      close(@handler.facts_of_failure(@status_without_response)) unless is_reported
+      is_open = !is_reported && !@steps.begun?
+      close(@handler.facts_of_failure(@status_without_response)) if is_open
     end
 
     # After a failed login, Devise leaves the controller with throw :warden, and responds with a
@@ -115,23 +122,39 @@ class PgIdempotency
 
     def call_handler
       Attempt.current&.mark # a handler that sends this request will not see its writes
-      @handler.prepare(claim: @reply.claim, attempt: 1, own_commits: @attempt)
+      @steps.before_first { free_key_for_steps }
+      @handler.prepare(claim: @reply.claim, steps: @steps, own_commits: @attempt)
       @events.report(:started)
-      status, headers, body = marking_open_writes { @handler.call }
+      status, headers, body = following_open_writes { @steps.unless_ended { @handler.call } }
       stream = Stream.new(body, @handler)
-      return streamed(status, headers, stream) unless stream.hold_back?(status, headers)
+      is_held_back = @steps.begun? || stream.hold_back?(status, headers)
+      return streamed(status, headers, stream) unless is_held_back
 
-      Outcome.new(:responded, @handler.response_of(status, headers, stream.read))
+      response = @handler.response_of(status, headers, stream.read)
+      Outcome.new(@steps.begun? ? :left : :responded, response)
     end
 
-    # Marks the key now if the handler leaves writes in a transaction of an earlier middleware,
-    # because that transaction commits only after we have closed the key.
-    def marking_open_writes(&handler)
+    # A request in steps holds no key between them, so that a retry can continue after a crash.
+    # That retry would repeat an earlier effect.
+    def free_key_for_steps
+      raise Limits.error(:work_before_steps, @log) if @attempt.effect?
+
+      Retry.new.run { @attempt.close(FREE_KEY, nil) }
+      release_connection
+    end
+
+    # The handler can leave writes in a transaction of an earlier middleware. A success then waits
+    # for that commit. A failure closes the key before the commit, so it has to mark the key now. So
+    # does a key that is inside of such a transaction itself, as in a transactional test.
+    def following_open_writes(&handler)
       transactions = OpenTransactions.new
-      transactions.follow(&handler)
+      response = transactions.follow(&handler)
     ensure
-      @has_open_writes = transactions.drivers(@lease.deadline).any? { |driver| open_write?(driver) }
-      @attempt.mark if @has_open_writes
+      drivers = transactions.drivers(@lease.deadline).select { |driver| open_write?(driver) }
+      can_wait = response && response.first.to_i < 400 && @attempt.key.committed?
+      if drivers.any? && !@steps.begun?
+        can_wait ? @outer_commit = OuterCommit.new(@attempt, drivers) : @attempt.mark
+      end
     end
 
     def open_write?(driver)
@@ -150,13 +173,22 @@ class PgIdempotency
       stream.on_end do |bytes|
         response = @handler.response_of(status, own_headers, bytes || ''.b)
         response.incomplete = bytes.nil?
-        close_with(response)
+        close_when_final(response)
       end
       Outcome.new(:responded, [status, headers, stream])
     end
 
+    def close_when_final(response)
+      return close_with(response) unless @outer_commit
+
+      @attempt.note_sent
+      @outer_commit.on_end do |has_committed|
+        has_committed ? close_with(response) : close(@handler.facts_of_failure(500))
+      end
+      Outcome.new(:responded, response.dup)
+    end
+
     def close_with(response)
-      @log.warn(OPEN_WRITES) if @has_open_writes && @attempt.key.committed? && !response.error?
       response.incomplete = true if response.size > Response::Buffer::SIZE_MAX || response.hijacked?
       response.temporary = true if response.unrouted? && response.error?
       response.effect = true if @attempt.hooks? && !response.error?
@@ -261,8 +293,9 @@ class PgIdempotency
     def refuses?(reply) = replaces?(reply) && !@attempt.sent?
 
     # Gives the connection back, unless it has an open transaction. Rails makes the same exception.
+    # During an outer commit, Active Record is still using the connection.
     def release_connection
-      return unless @lease.open_transactions.zero?
+      return if @outer_commit || @lease.open_transactions.positive?
 
       @lease.discard_if_lost # our close may have lost the connection
       @lease.release

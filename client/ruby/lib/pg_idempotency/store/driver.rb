@@ -76,6 +76,9 @@ class PgIdempotency
 
     def self.text(bytes) = bytes&.dup&.force_encoding(Encoding::UTF_8)
 
+    # The PG::Connection.
+    attr_reader :raw
+
     # Without a Deadline, statements can take any time.
     def initialize(raw, deadline = nil)
       @raw = raw.extend(Watched)
@@ -184,10 +187,6 @@ class PgIdempotency
       statements = statements.map { |one| one.is_a?(String) ? Statement.new(one, []) : one }
       with_deadline(key_wait: key_wait, commits: commits) { run_batch(statements, &each_result) }
     end
-
-    protected
-
-    attr_reader :raw
 
     private
 

@@ -1,5 +1,5 @@
 # Decides whether a database error leads to another attempt or to a 503.
-# tests/vectors/decisions.json has the same rules.
+# Only the gem's own statements get another attempt, and never a handler.
 require 'pg_idempotency/base/errors'
 require 'pg_idempotency/base/failure'
 
@@ -19,21 +19,14 @@ class PgIdempotency
       failure.lost? || failure.sqlstate.to_s.start_with?(*UNAVAILABLE)
     end
 
-    attr_reader :attempt
-
     def initialize
       @attempt = 1
       @has_new_principal = false
-      @stale_plan = false
     end
-
-    # Whether an attempt has failed because a migration changed a table.
-    def stale_plan? = @stale_plan
 
     # Whether another attempt may succeed.
     def temporary?(error)
       failure = Failure.of(error) or return false
-      @stale_plan ||= failure.stale_plan?
       failure.lost? || failure.stale_plan? || CONFLICTS.include?(failure.sqlstate)
     end
 

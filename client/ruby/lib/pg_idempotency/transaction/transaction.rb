@@ -20,20 +20,16 @@ class PgIdempotency
     UNFINISHED = %i[open lent undone].freeze
     SESSION = <<~SQL.freeze
       pg_catalog.current_setting('role') AS role,
-      pg_catalog.current_setting('transaction_isolation') AS isolation,
-      pg_catalog.current_setting('idle_in_transaction_session_timeout') AS idle_limit
+      pg_catalog.current_setting('transaction_isolation') AS isolation
     SQL
     RESTORE_ROLE = "SELECT pg_catalog.set_config('role', $1, true)".freeze
     LATE_WRITE = 'committed nothing: something wrote after its response was stored.'.freeze
-    SECONDS = { 'ms' => 0.001, 's' => 1, 'min' => 60, 'h' => 3600, 'd' => 86_400 }.freeze
+    STALE_PLAN = '0A000'.freeze
 
     # The facts about the session when the request began.
-    Session = Struct.new(:role, :isolation, :idle_limit, keyword_init: true)
+    Session = Struct.new(:role, :isolation, keyword_init: true)
 
     attr_reader :state, :hooks
-
-    # The number of transactions around this one. An application's transactional tests have one.
-    attr_reader :depth
 
     # The error of idempotency_open or idempotency_close, as opposed to one of the handler's work.
     attr_reader :call_error
@@ -45,20 +41,16 @@ class PgIdempotency
       @adapter = Compat::Adapter.of(lease.connection)
       @outer_guard = @driver.guard # a handler can send a request through the middleware
       @outer_guard&.pause
-      @depth = @adapter.open_transactions
+      @depth = @adapter.open_transactions # an application's transactional tests have one
       @hooks = Hooks.new(Compat::Placeholder.push(@adapter), lease, log)
       @session = nil
       @constraints = nil
       @guard = nil
       @call_error = nil
       @replaces_connection = false
-      @began_at = now
-      @seconds = nil # its duration, once it is finished
       @state = :open
       watch(nil)
     end
-
-    def forget_prepared_statements = @driver.with_deadline { @adapter.clear_cache! }
 
     # Whether open has met a read-only server, and the next attempt gets another connection.
     def replaces_connection? = @replaces_connection
@@ -66,16 +58,6 @@ class PgIdempotency
     def used? = @state == :left || @guard.used?
     def sqlstates = @guard ? @guard.sqlstates : []
     def undid_a_commit? = @state == :rolled_back && @guard&.committed_a_write?
-
-    # Whether a time limit may be why the connection was lost after the handler had begun. The
-    # driver seldom gets the SQLSTATE of such a limit, and a pooler sends none,
-    # so the duration decides.
-    def cut_off?(failure)
-      return false if @guard.nil?
-
-      failure.timed_out? ||
-        (failure.lost? && @seconds >= [short_seconds, idle_limit_seconds].compact.min)
-    end
 
     # Begins the transaction with a call of idempotency_open, and returns the reply.
     def open(store, request, previous)
@@ -144,7 +126,6 @@ class PgIdempotency
     def finish
       return if @state == :left
 
-      @seconds = now - @began_at
       watch(nil)
       hooks.detach
       begin
@@ -158,18 +139,6 @@ class PgIdempotency
     end
 
     private
-
-    def now = Process.clock_gettime(Process::CLOCK_MONOTONIC)
-
-    # After a lost connection, only an attempt that was shorter than this is repeated. The tests
-    # replace this method.
-    def short_seconds = 1
-
-    # Returns nil if the session has no idle_in_transaction_session_timeout.
-    def idle_limit_seconds
-      number, unit = @session.idle_limit.match(/\A(\d+)(\D+)\z/)&.captures
-      unit && (number.to_i * SECONDS.fetch(unit))
-    end
 
     def outermost? = @depth.zero?
     def savepoint(purpose) = "#{SqlText::SAVEPOINT_PREFIX}#{purpose}_#{@depth}"
@@ -258,10 +227,14 @@ class PgIdempotency
 
       roll_back if UNFINISHED.include?(@state)
       @driver.run('SELECT pg_catalog.pg_advisory_unlock_all()') if @guard&.left_locks?
+      forget_prepared_statements if sqlstates.include?(STALE_PLAN)
       outermost? ? @driver.idle? : @driver.healthy?
     rescue PG::Error
       false
     end
+
+    # After a migration, a prepared statement would fail in the client's retry too.
+    def forget_prepared_statements = @driver.with_deadline { @adapter.clear_cache! }
 
     def roll_back
       return if @driver.idle?
