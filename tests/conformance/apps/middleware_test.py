@@ -16,7 +16,7 @@ import pytest
 from check import connect
 from proxy import FORBIDDEN, LOSE_END
 from rules.events import Events
-from rules.log import the_line_about_the_case, our_schema, without_the_grant
+from rules.log import our_schema, the_line_about_the_case, the_line_with, without_the_grant
 from rules.own_commits import OWN, expect_outcome_unknown, expect_retry_runs, let_takeover_time_pass
 from rules.requests import FORM, upload
 from script import JSON, ORDER, THROW, action, failure, in_attempts, notice, script, write
@@ -45,14 +45,27 @@ def test_request_and_response_can_be_empty(t: Trial) -> None:
     expect_replay(t.post(ORDER, OWN, body=b""), first)
 
 
+def test_key_has_the_format_that_the_database_has_chosen(t: Trial) -> None:
+    expect_problem(t.post(ORDER, OWN, key="order-1"), 400, "validation_failed")
+
+
+def test_required_key_without_a_user_gets_401(t: Trial) -> None:
+    events = Events(t)
+    expect_problem(t.post(ORDER, "/required", user=""), 401, "unknown_principal")
+    events.expect_once("refused 401 unknown_principal", "/required")
+    expect_problem(t.post(ORDER, "/required", user=""), 401, "unknown_principal")
+    assert "exclude" in the_line_with(t, "/required", "gets a 401").lower()
+    t.expect_effects()
+    expect_fresh(t.post(ORDER, "/required", user="", key=""))
+
+
 def test_derived_keys_can_be_computed_from_the_stored_key(t: Trial) -> None:
     purposes = ["charge", "", "1:a", "Zo\u00eb \U0001f600"]
-    key = f"order-{t.key}"
     derive = script(*(action("key", purpose) for purpose in purposes))
-    derived = t.post(derive, OWN, key=key, headers=[("Tenant", "north")]).json()
+    derived = t.post(derive, OWN, headers=[("Tenant", "north")]).json()
     query = """SELECT idempotency_key(principal_id::text, key::text, %s)::text
-               FROM idempotency_keys WHERE key = idempotency_key(%s)"""
-    assert derived == [t.value(query, purpose, key) for purpose in purposes]
+               FROM idempotency_keys WHERE key = %s"""
+    assert derived == [t.value(query, purpose, t.key) for purpose in purposes]
 
 
 @pytest.mark.parametrize("missing", [{"key": ""}, {"user": ""}])

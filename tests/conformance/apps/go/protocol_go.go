@@ -75,6 +75,10 @@ func perform(r *http.Request, on session, actions []action, results *[]string) {
 		switch a.Do {
 		case "sql":
 			check(run(r, on, a.Text))
+		case "wrap":
+			if err := run(r, on, a.Text); err != nil {
+				panic(fmt.Errorf("wrapped: %w", err))
+			}
 		case "catch":
 			_ = run(r, on, a.Text)
 		case "query":
