@@ -19,6 +19,7 @@ from script import action, at_commit, failure, in_attempts, insert, notice, scri
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 
 CLASSES = f"{BUILD}/boot:{BUILD}/boot/*"
+ONE_ITEM = "INSERT INTO items VALUES (gen_random_uuid(), 'old', 0)"
 
 
 @pytest.fixture(name="service", scope="module")
@@ -101,6 +102,30 @@ def test_key_changes_nothing(t: Trial, trap: str, status: int, items: list[str])
         assert (take_items(t), t.take_effects()) == (items, ["jdbc"] if items else [])
     retry = post(t, trap)
     assert (retry.status, retry.is_replay, take_items(t)) == (status, status < 500, [])
+
+
+def submit(t: Trial, write: str, *, fails: bool = False) -> Response:
+    return t.post("", f"/form/{write}", headers=[("Fails", "yes")] if fails else [])
+
+
+def test_rejected_form_is_replayed_until_it_is_corrected(t: Trial) -> None:
+    t.execute(ONE_ITEM)
+    rejected = submit(t, "nothing")
+    expect_fresh(rejected, 200)
+    expect_replay(submit(t, "nothing"), rejected)
+    corrected = submit(t, "flush")
+    expect_fresh(corrected, 200)
+    expect_replay(submit(t, "flush"), corrected)
+    expect_problem(submit(t, "nothing"), 422, "idempotency_key_reuse")
+    assert take_items(t) == ["changed"]
+
+
+@pytest.mark.parametrize("write", ["flush", "version", "listener", "completion"])
+def test_only_write_marks_although_it_comes_late(t: Trial, write: str) -> None:
+    t.execute(ONE_ITEM)
+    expect_fresh(submit(t, write, fails=True), 500)
+    expect_unknown_outcome(t)
+    assert t.value("SELECT version FROM items") == 1
 
 
 def test_exception_handler_can_call_another_handler(t: Trial) -> None:

@@ -109,7 +109,7 @@ class AtomicService {
         case "key" -> results.put(DerivedKey.of(request, text).toString());
         case "take" -> results.put(new JSONObject(new JSONTokener(request.getReader())).get(text));
         case "commit" -> perform(action, request, results); // a service would join the transaction
-        case "mark" -> {} // every commit marks
+        case "mark" -> {} // only a commit with a write marks
         case "ignore" -> {
           try {
             perform(action, request, results);

@@ -140,6 +140,36 @@ class Traps {
     return items.isolation();
   }
 
+  /**
+   * Shows a page, and writes as late as it can. The header Fails makes it fail after its commit.
+   */
+  @PostMapping("/form/{write}")
+  @IdempotentTransaction
+  ModelAndView form(@PathVariable("write") String write, HttpServletRequest request) {
+    Item item = entities.createQuery("FROM items", Item.class).getSingleResult();
+    switch (write) {
+      case "flush" -> item.name = "changed";
+      case "version" -> entities.lock(item, LockModeType.OPTIMISTIC_FORCE_INCREMENT);
+      case "listener" -> events.publishEvent(new BeforeCommit(() -> item.name = "changed"));
+      case "completion" ->
+          TransactionSynchronizationManager.registerSynchronization(
+              new TransactionSynchronization() {
+                @Override
+                public void beforeCompletion() {
+                  jdbc.update("UPDATE items SET version = version + 1");
+                }
+              });
+      default -> {}
+    }
+    if (request.getHeader("Fails") != null) {
+      TransactionSynchronizationManager.registerSynchronization(new FailingCallback());
+    }
+    return new ModelAndView((_, _, response) -> {
+      response.setContentType("text/html");
+      response.getWriter().print("<form>" + UUID.randomUUID());
+    });
+  }
+
   @PostMapping("/trap/{trap}")
   @IdempotentTransaction
   Object handle(@PathVariable("trap") String trap, HttpServletRequest request) throws IOException {

@@ -94,7 +94,11 @@ public final class AtMostOnceFilter implements Filter, AutoCloseable {
     Framework framework = Framework.of(request);
     Optional<Sender> sender = identify(request, action, framework);
     if (sender.isEmpty()) {
-      chain.doFilter(in, out);
+      if (hasKey(request) && options.keyRequired.test(request)) {
+        refuseWithoutUser(action, (HttpServletResponse) out, framework);
+      } else {
+        chain.doFilter(in, out);
+      }
       return;
     }
     framework.risks(options, options.hasTenants).forEach(risk -> log.riskySetUp(action, risk));
@@ -115,12 +119,20 @@ public final class AtMostOnceFilter implements Filter, AutoCloseable {
     }
   }
 
+  private void refuseWithoutUser(String action, HttpServletResponse response, Framework framework)
+      throws IOException {
+    new Events(options.onEvent, log, action, null).replayedOrRefused(Reply.UNKNOWN_PRINCIPAL);
+    new HeldResponse(response).send(Reply.UNKNOWN_PRINCIPAL, framework);
+  }
+
   /** Returns nothing, and logs why, if the request has no user that could own a key. */
   private Optional<Sender> identify(
       HttpServletRequest request, String action, Framework framework) {
     String user = options.principal.apply(request);
     if (user == null || user.isEmpty()) {
-      if (hasKey(request)) {
+      if (hasKey(request) && options.keyRequired.test(request)) {
+        log.refusedKey(action);
+      } else if (hasKey(request)) {
         log.keyWithoutUser(action);
       }
       return Optional.empty();

@@ -9,7 +9,7 @@ final class Events {
   private final Consumer<Event> callback;
   private final Log log;
   private final String action;
-  private final Sender sender;
+  private final Sender sender; // null if the request is refused because it has no user
   private final AtomicBoolean hasAlerted = new AtomicBoolean();
 
   Events(Consumer<Event> callback, Log log, String action, Sender sender) {

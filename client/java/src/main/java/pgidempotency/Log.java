@@ -49,6 +49,13 @@ final class Log {
         "Authenticate before the filter, set the option principal, or exclude the route.");
   }
 
+  void refusedKey(String action) {
+    warnOnce(
+        action,
+        "requires a key, so a key without a user gets a 401.",
+        "Authenticate before the filter, set the option principal, or exclude the route.");
+  }
+
   void userWithoutId(String action) {
     warnOnce(
         action,

@@ -26,7 +26,7 @@ record Opening(Sender sender, String key, String action, List<String> fingerprin
     if (key != null) {
       members.put("key", key.replaceAll("\\P{ASCII}", "\ufffd"));
     }
-    members.put("key_format", "text");
+    members.put("existing_handler", true);
     members.put("action", action);
     members.put("fingerprint", fingerprints.getFirst());
     if (fingerprints.size() > 1) {

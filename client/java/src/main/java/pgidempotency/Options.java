@@ -108,7 +108,7 @@ public final class Options {
   }
 
   /**
-   * Adds routes on which a user's write without a key gets a 400.
+   * Adds routes on which a user's write without a key gets a 400, and a key without a user a 401.
    *
    * @param routes tells whether a request goes to one of them
    * @return these options

@@ -22,6 +22,9 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
   static final Reply UNAVAILABLE =
       problem(503, "Service Unavailable", "The server is busy. Retry later.");
 
+  static final Reply UNKNOWN_PRINCIPAL =
+      problem(401, "Unauthorized", "unknown_principal", "The request has no user.");
+
   /** The proof that an attempt holds a key. */
   record Claim(String json, String principalId, String key) {}
 
@@ -32,12 +35,16 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
   }
 
   static Reply problem(int status, String title, String detail) {
+    return problem(status, title, title.toLowerCase(Locale.ROOT).replace(' ', '_'), detail);
+  }
+
+  private static Reply problem(int status, String title, String code, String detail) {
     var problem = new LinkedHashMap<String, Object>();
     problem.put("type", "about:blank");
     problem.put("title", title);
     problem.put("status", status);
     problem.put("detail", detail);
-    problem.put("code", title.toLowerCase(Locale.ROOT).replace(' ', '_'));
+    problem.put("code", code);
     var headers = new LinkedHashMap<String, String>();
     headers.put("Content-Type", "application/problem+json");
     if (status == 503) {

@@ -21,11 +21,11 @@ final class Store {
         ARRAY(SELECT ARRAY[key, value] FROM json_each_text(headers) WHERE value <> '') AS headers
       FROM
       """;
-  // Marks even without a write, because an ORM flushes later.
+  // Marks even if a transaction has written only to bookkeeping_tables, because it may write more.
   private static final String MARK =
       """
       SELECT %s.idempotency_mark((claim ->> 'principal_id')::uuid, (claim ->> 'key')::uuid,
-        (claim ->> 'attempt')::uuid, true)
+        (claim ->> 'attempt')::uuid, ? OR pg_current_xact_id_if_assigned() IS NOT NULL)
       """;
   // PostgreSQL itself has other names in the drivers of some vendors, so we cannot ask for its
   // name.
@@ -61,30 +61,31 @@ final class Store {
     return call(forWrite(keyWait()), sql, Store::replyIn, Json.of(request));
   }
 
-  /** Returns false if the transaction cannot mark the key, but could commit without the mark. */
-  boolean tryToMarkIn(Connection handlers, Reply.Claim claim) throws Failure {
+  /** Unless always is set, a transaction that has not written does not mark the key. */
+  Marking tryToMarkIn(Connection handlers, Reply.Claim claim, boolean always) throws Failure {
     Found known = installation();
     Store inside = on(handlers);
     String sql = "SAVEPOINT idempotency_mark; " + MARK + "FROM CAST(? AS json) AS claim";
     // It waits like the COMMIT that follows, because giving up on a lock would abandon a backend.
     var likeCommit = new Patience(Duration.ZERO, true);
     try {
-      inside.call(known, likeCommit, sql, row -> true, claim.json());
-      return true;
+      return inside.call(known, likeCommit, sql, row -> row.getBoolean(1), always, claim.json())
+          ? Marking.MARKED
+          : Marking.NO_WRITE;
     } catch (Failure failure) {
       // Another connection is no help if this transaction has failed, or if the key is locked.
       if (failure.is("25P02|40...|55P03") || failure.isLostReply()) {
         throw failure;
       }
       inside.query(Patience.READ, "ROLLBACK TO idempotency_mark", row -> true);
-      return false;
+      return Marking.IMPOSSIBLE;
     }
   }
 
   /** Waits only briefly for the key's row, because the handler's open transaction may lock it. */
   void mark(Reply.Claim claim) throws Failure {
     String from = "FROM CAST(? AS json) AS claim, set_config('lock_timeout', '200ms', true)";
-    call(forWrite(Duration.ZERO), MARK + from, row -> true, claim.json());
+    call(forWrite(Duration.ZERO), MARK + from, row -> true, true, claim.json());
   }
 
   Reply close(Reply.Claim claim, Map<String, Object> response, byte[] body) throws Failure {
@@ -258,7 +259,8 @@ final class Store {
               }
               statement.setObject(index + 1, value);
             }
-            ResultSet rows = statement.execute() ? statement.getResultSet() : null;
+            boolean hasRows = statement.execute() || statement.getMoreResults(); // after SAVEPOINT
+            ResultSet rows = hasRows ? statement.getResultSet() : null;
             return rows != null && rows.next() ? reader.read(rows) : null;
           }
         });
@@ -268,6 +270,14 @@ final class Store {
     return transaction == null
         ? connections.use(patience, work)
         : connections.borrow(transaction, patience, work);
+  }
+
+  /** What has become of a mark in the handler's transaction. */
+  enum Marking {
+    MARKED,
+    NO_WRITE,
+    /** The transaction cannot mark the key, but could commit without the mark. */
+    IMPOSSIBLE
   }
 
   /** What we have learned about the database. */

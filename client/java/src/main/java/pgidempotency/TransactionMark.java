@@ -20,11 +20,13 @@ final class TransactionMark implements Mark {
   }
 
   @Override
-  public void addTo(Connection transaction) throws SQLException {
+  public boolean addTo(Connection transaction, boolean always) throws SQLException {
     try {
-      if (!store.tryToMarkIn(transaction, claim)) {
+      Store.Marking marking = store.tryToMarkIn(transaction, claim, always);
+      if (marking == Store.Marking.IMPOSSIBLE) {
         markSeparately();
       }
+      return marking != Store.Marking.NO_WRITE;
     } catch (Failure failure) {
       SQLException error =
           failure.getCause() instanceof SQLException cause ? cause : new SQLException(failure);

@@ -15,9 +15,11 @@ public interface Mark {
    * Marks the key.
    *
    * @param transaction the connection of a transaction that is about to commit
+   * @param always whether to mark even if the transaction has not written
+   * @return false if the key is not marked, because the transaction has not written
    * @throws SQLException if the transaction must not commit, as after a retry has taken over
    */
-  void addTo(Connection transaction) throws SQLException;
+  boolean addTo(Connection transaction, boolean always) throws SQLException;
 
   /** Says that the transaction with the mark has committed. */
   void noteCommit();

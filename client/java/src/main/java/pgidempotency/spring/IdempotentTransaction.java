@@ -12,6 +12,10 @@ import org.springframework.transaction.annotation.Transactional;
  * response rolls the transaction back. The key is marked as used in that transaction, so after a
  * failure inside the method, the retry runs.
  *
+ * <p>A transaction that writes nothing leaves no mark. Its page or redirect is replayed for the
+ * same request, and a corrected request runs. That needs plain JDBC or Hibernate, because with
+ * other libraries we cannot tell when they have written, so every commit marks.
+ *
  * <p>The response is stored after the commit. So retries get a 409 {@code outcome_unknown} after a
  * later 5xx or crash, such as that of an after-commit callback, or if the reply to a successful
  * {@code COMMIT} is lost. A crash inside the method blocks the key for {@code takeover_after}.

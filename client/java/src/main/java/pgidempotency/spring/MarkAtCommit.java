@@ -2,13 +2,23 @@ package pgidempotency.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.Statement;
+import java.util.List;
 import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.util.ClassUtils;
 import pgidempotency.internal.Mark;
 
-/** Adds the mark to Spring's transaction when that commits, and reports what has become of it. */
+/**
+ * Adds the mark to Spring's transaction when that commits, and reports what has become of it. A
+ * transaction without a write does not mark, so that a rejected form can be corrected.
+ */
 final class MarkAtCommit implements TransactionSynchronization {
   private static final int PING_SECONDS = 5;
+  private static final boolean HAS_HIBERNATE =
+      has("org.hibernate.Session") && has("org.springframework.orm.jpa.EntityManagerHolder");
 
   private final Mark mark;
   private final Connection connection;
@@ -24,22 +34,59 @@ final class MarkAtCommit implements TransactionSynchronization {
   /** Also fails after a caught SQL error, whereas the driver would report COMMIT as a success. */
   @Override
   public void beforeCommit(boolean isReadOnly) {
-    // The template translates an error, so a conflict reaches the same handlers as without a key.
-    jdbc.execute((Connection _) -> {
-      mark.addTo(connection);
-      return null;
-    });
-    isAdded = true;
+    if (add(false)) {
+      return;
+    }
+    // Nothing is written yet, but an ORM or a later callback can still write.
+    List<Object> resources =
+        TransactionSynchronizationManager.getResourceMap().values().stream()
+            .filter(resource -> !(resource instanceof ConnectionHolder))
+            .toList();
+    if (resources.isEmpty() && isLastCallback()) {
+      forbidWrites();
+    } else if (!resources.stream().anyMatch(this::asksAgainAfterFlush)) {
+      add(true);
+    }
+  }
+
+  private boolean isLastCallback() {
+    return TransactionSynchronizationManager.getSynchronizations().getLast() == this;
+  }
+
+  private boolean asksAgainAfterFlush(Object resource) {
+    return HAS_HIBERNATE
+        && HibernateCommit.runBefore(resource, connection, this::addOrForbidWrites);
+  }
+
+  private void addOrForbidWrites() {
+    if (!add(false)) {
+      forbidWrites();
+    }
+  }
+
+  /** The template translates an error, so a conflict reaches the same handlers as without a key. */
+  private boolean add(boolean always) {
+    isAdded = jdbc.execute((Connection _) -> mark.addTo(connection, always));
+    return isAdded;
+  }
+
+  /** We know of nothing that writes later. If something does, it must not commit without a mark. */
+  private void forbidWrites() {
+    jdbc.execute((Statement statement) -> statement.execute("SET TRANSACTION READ ONLY"));
   }
 
   /** After a lost reply to COMMIT, JPA reports a rollback, so this asks the connection too. */
   @Override
   public void afterCompletion(int status) {
-    if (status == STATUS_COMMITTED) {
+    if (isAdded && status == STATUS_COMMITTED) {
       mark.noteCommit();
     } else if (isAdded && isDisconnected()) {
       mark.noteCommitInDoubt();
     }
+  }
+
+  private static boolean has(String className) {
+    return ClassUtils.isPresent(className, MarkAtCommit.class.getClassLoader());
   }
 
   private boolean isDisconnected() {
