@@ -12,13 +12,7 @@ function authenticate(req, res, next) {
 }
 
 const app = express().use(express.json(), authenticate);
-app.use(protect(pool, {
-  principal: (req) => req.user?.id,
-  keyFormat: 'text', // accept any key
-  maxBodyValues: 300_000, // refuses JSON above about 2 MB
-  atomic: false, // handlers keep their own commits
-  routes: { 'POST /orders': { atomic: true } }, // this one commits with its key
-}));
+app.use(protect(pool, { principal: (req) => req.user?.id }));
 
 app.post('/orders', async (req, res) => {
   const { sku, quantity } = req.body;

@@ -30,7 +30,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 
 process.on('warning', ({ message }) => console.log(message));
-const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, atomic: true, transactionWithoutKey: false });
+const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, atomic: true });
 const prisma = new PrismaClient({ adapter: new PrismaPg(pool) });
 const api = express.Router();
 api.post('/inside', async (req, res) => {
@@ -55,7 +55,7 @@ import pg from 'pg';
 import { connectPrisma, idempotency } from 'pg-idempotency';
 
 process.on('warning', ({ message }) => console.log(message));
-const { pool, keyed } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, atomic: true, transactionWithoutKey: false });
+const { pool, keyed } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 1, atomic: true });
 const prisma = connectPrisma(new PrismaClient({ adapter: new PrismaPg(pool) }), pool);
 let waiting = 0;
 let release;

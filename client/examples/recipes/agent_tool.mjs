@@ -13,7 +13,6 @@ const { pool, idempotentTool } = idempotency(new pg.Pool({ database: 'shop' }), 
   atomic: true,
   principal: () => process.env.AGENT_USER,
   run: () => process.env.AGENT_RUN,
-  transactionWithoutKey: false,
 });
 const server = new McpServer({ name: 'shop', version: '1.0.0' });
 const registerTool = idempotentTool(server);

@@ -4,9 +4,7 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 
 const { pool, inSteps } = idempotency(new pg.Pool({ database: 'shop' }), {
-  atomic: true,
   principal: (req) => req.user.id,
-  transactionWithoutKey: false,
 });
 
 /**

@@ -7,7 +7,6 @@ const { pool, idempotent } = idempotency(new pg.Pool({ database: 'shop' }), {
   atomic: true,
   principal: (req) => req.user.id,
   keyRequired: true,
-  transactionWithoutKey: false,
 });
 
 const api = express.Router();

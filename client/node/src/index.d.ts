@@ -4,15 +4,15 @@
 /**
  * Protects the handlers of an application that already has a pool of database connections:
  * app.use(protect(pool, options)). Pass your pg.Pool or Knex instance, which your code goes on
- * using. Requests without a key are left alone. With the option atomic: false you can pass an array
- * of pools, and the keys are then stored in the database of the first pool.
+ * using. Requests without a key are left alone. Unless you set the option atomic: true, you can
+ * pass an array of pools, and the keys are then stored in the database of the first pool.
  */
 export function protect(
   pool: object | readonly object[],
   options: Options,
 ): Wrappers['middleware'] & Wrappers;
 
-/** Runs your handlers in one transaction with their Idempotency-Key. The pool is a pg.Pool. */
+/** Like protect(), but it returns a new pool, for an ORM that hides its own. Pass a pg.Pool. */
 export function idempotency<Pool extends object>(
   pool: Pool,
   options: Options,
@@ -35,7 +35,7 @@ export function current(): Idempotency | undefined;
 export interface Wrappers {
   /**
    * A middleware for Express or node:http that protects everything after it, such as a GraphQL
-   * server. The later handlers run at most once per request, even after a deadlock.
+   * server.
    */
   middleware(request: any, response: any, next: (error?: any) => void): void;
   /** Wraps a handler or a router of Express: app.use('/api/v1', idempotent(api)). */
@@ -73,30 +73,29 @@ export interface Wrappers {
    * Returns a replacement for registerTool() of an MCP server. If an agent calls a tool again in
    * the same run with the same arguments, the tool does not run again. The agent gets the first
    * result, with a note that it is an old one. Arguments are compared as the agent sent them,
-   * before your schema applies defaults and transforms. If a result has isError, or does not fit
-   * outputSchema, the transaction rolls back, and the next call runs the tool again. The last
+   * before your schema applies defaults and transforms. A result that has isError, or does not fit
+   * outputSchema, is a failure. With the option atomic: true it rolls back, and the next call runs
+   * the tool again. With own commits, that call is refused if the tool has written. The last
    * argument of the tool's callback has the member idempotency. Rules per route do not apply.
    */
   idempotentTool<Register>(server: { registerTool: Register }): Register;
   /**
    * Wraps a handler that calls other services. It runs in steps, see request.idempotency.step(),
    * and holds no connection between them. If another adapter of this package runs first, such as
-   * app.use(protection), the route needs the rule atomic: true, and middleware between that adapter
-   * and inSteps() must not write or lock a row.
+   * app.use(protection), middleware between that adapter and inSteps() must not write or lock a
+   * row.
    */
   inSteps<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /** A plugin for Fastify. It works for the routes that you add after it. */
   fastify(instance: any): Promise<void>;
   /**
-   * A middleware for Hono that protects everything after it: app.use(hono). The later handlers run
-   * at most once per request, so a deadlock gives a 503. Option functions such as principal() get
-   * the Request and Hono's context, and handlers find c.req.raw.idempotency.
+   * A middleware for Hono that protects everything after it: app.use(hono). Option functions such
+   * as principal() get the Request and Hono's context, and handlers find c.req.raw.idempotency.
    */
   hono(context: any, next: () => Promise<void>): Promise<void>;
   /**
-   * A middleware for Koa that protects everything after it: app.use(koa). The later handlers run at
-   * most once per request, so a deadlock gives a 503. Option functions such as principal() get
-   * Koa's context in place of a request, and handlers find ctx.idempotency.
+   * A middleware for Koa that protects everything after it: app.use(koa). Option functions such as
+   * principal() get Koa's context in place of a request, and handlers find ctx.idempotency.
    */
   koa(context: any, next: () => Promise<unknown>): Promise<unknown>;
   /** An interceptor for NestJS on Express: app.useGlobalInterceptors(interceptor). */
@@ -199,20 +198,19 @@ export interface Options {
    * rules instead.
    */
   routes?: Record<string, Rules> | RuleFunction;
-  /**
-   * The default for routes that do not set the rule `atomic`. Choose false for an existing
-   * application. If you leave this option out, it is true, and the log warns at the start.
-   */
+  /** The default for routes that do not set the rule `atomic`. It is false unless you set it. */
   atomic?: boolean;
   /**
    * Which keys this service accepts: only a UUIDv7, any UUID, or any text of 1 to 255 visible
-   * characters. The default is the database's setting key_format, which begins as 'uuidv7'.
+   * characters. The default is any text, unless the database has set key_format.
    */
   keyFormat?: 'uuidv7' | 'uuid' | 'text';
   /**
-   * A request with a key gets a 413 if its JSON has more names and values than this. The limits for
-   * long JSON, forms and uploads scale with it. The default is 3,000,000. A body of which only the
-   * result of your parser is left has that parser's limit instead.
+   * JSON with more names and values than this is hashed as bytes, so a retry has to send the same
+   * bytes. The limits for long JSON, forms and uploads scale with it. A body above a limit gets a
+   * 413 only if it has to be parsed: an upload, a form with idempotencyField(), or a body on a
+   * route with ignoredFields. The default is 100,000. A body of which only the result of your
+   * parser is left has that parser's limit instead.
    */
   maxBodyValues?: number;
   /** The name of the operation in the table and in events. The default is the method and path. */
@@ -227,20 +225,18 @@ export interface Options {
    * The default is the header Correlation-Id.
    */
   correlationId?(request: any): string | undefined;
-  /** Whether a write request without an Idempotency-Key gets a 400. The default is false. */
+  /**
+   * Whether a user's write request gets a 400 if it has no Idempotency-Key. A request that has the
+   * header, but neither a user nor a guest, then gets a 401. The default is false.
+   */
   keyRequired?: boolean;
   /**
    * Whether a new user gets a row in the table principals. The default is true. With false, unknown
    * users get a 401.
    */
   createPrincipals?: boolean;
-  /**
-   * Whether a write request without an Idempotency-Key runs in a transaction too, which begins with
-   * its first statement and rolls back if the response is an error. The default is true, which
-   * also rolls back a count of failed logins. So the log warns at the start unless you set it.
-   * In protect() the default is false. It does not apply to routes with own commits.
-   */
-  transactionWithoutKey?: boolean;
+  /** Has no effect, because a request without a key is always left alone. true throws. */
+  transactionWithoutKey?: false;
   /**
    * For MCP tools: returns the id of the agent's run to which a call belongs. The argument extra is
    * the last argument of the tool's callback. The default is _meta.run, or else the session's id.
@@ -248,8 +244,8 @@ export interface Options {
   run?(extra: any): string | number | undefined;
   /**
    * The isolation level of the transactions in which this package runs handlers. The default is the
-   * connection's level. It does not apply to routes with own commits, nor to requests without a key
-   * unless transactionWithoutKey is true.
+   * connection's level. It does not apply to routes with own commits, nor to requests without a
+   * key. So it throws unless you also set the option atomic.
    */
   isolationLevel?: 'read committed' | 'repeatable read' | 'serializable';
   /**
@@ -274,6 +270,8 @@ export interface Rules {
    * handler keeps its own commits, and no retry repeats a write that it has committed.
    *
    * With false:
+   * - A success whose writes middleware commits later is sent at once, and stored after that
+   *   commit. After a rollback, the retry runs.
    * - Outside a transaction, a cursor, COPY, CALL and a query with several statements count as a
    *   write, even if they only read.
    * - The package records the handler's first committed write in the key's row. If that needs a
@@ -300,7 +298,7 @@ export interface Rules {
    * handler of inSteps() still runs each step in a transaction, but no result is stored.
    */
   exclude?: boolean;
-  /** Whether a user's request gets a 400 if it has no key. Overrides the option keyRequired. */
+  /** Overrides the option keyRequired. */
   keyRequired?: boolean;
   /** The life of a key as an interval of PostgreSQL, such as '30 days'. */
   ttl?: string;
@@ -308,10 +306,7 @@ export interface Rules {
   oneTimeSecret?: boolean;
   /** JSON Pointers to the fields that can differ in a retry, such as '/card/cipher'. */
   ignoredFields?: readonly string[];
-  /**
-   * The handler, or each step, runs at most once per request. A conflict is then a 503. It is the
-   * default with Sequelize and MikroORM, because their objects do not notice a rollback.
-   */
+  /** Has no effect: a handler or a step always runs at most once, and a conflict is a 503. */
   singleAttempt?: boolean;
 }
 
@@ -389,10 +384,7 @@ export interface Idempotency {
    * if a retry has taken the key over. Without a key, or in one transaction, it does nothing.
    */
   markEffect(): Promise<void>;
-  /**
-   * How often the handler has been started for this request: 1 in the first attempt, 2 in the
-   * second, and so on. It can be 0 in a request without a key.
-   */
+  /** 1 in a request with a key, because its handler runs only once, and 0 in any other request. */
   readonly attempt: number;
 }
 

@@ -13,7 +13,7 @@ const { ADVICE } = require('./base/unprotected_writes_advice.js');
 const { honoMiddleware } = require('./adapters/hono.js');
 const { koaMiddleware } = require('./adapters/koa.js');
 const { depthInExpress, depthInHono, depthInKoa, mounted } = require('./adapters/mounts.js');
-const { isLogged, printable, warn } = require('./base/log.js');
+const { isLogged, printable } = require('./base/log.js');
 const { nestInterceptor } = require('./adapters/nest.js');
 const {
   connectKnex,
@@ -28,20 +28,20 @@ const { current } = require('./base/scope.js');
 const { stepsWrapper } = require('./exchange/steps.js');
 const { Store } = require('./exchange/store.js');
 const { toolWrapper } = require('./adapters/tool.js');
-const { ambient, checkPool, databaseOf, poolsWithMemory } = require('./transaction/pool.js');
+const { ambient, checkPool, databaseOf } = require('./transaction/pool.js');
 const { Running, andThen } = require('./base/waiting.js');
 const { webWrapper } = require('./adapters/web.js');
 
 const KEY_FORMATS = ['uuidv7', 'uuid', 'text'];
 
-const UNCHOSEN_MODE =
-  'runs each handler in one transaction if its request has a key. In code that was not written ' +
-  'for this, events leave before their rows, and an error response undoes a count of failed ' +
-  'logins. Set the option atomic to false and give single routes the rule atomic: true, or set ' +
-  'the option to true if you want this everywhere.';
-const UNCHOSEN_WITHOUT_KEY =
-  'opens a transaction for requests without a key too, so an error response undoes a count of ' +
-  'failed logins. Set the option transactionWithoutKey to false, or to true if you want this.';
+const NO_TRANSACTION_WITHOUT_KEY =
+  'pg-idempotency: the option transactionWithoutKey can only be false, because a request without ' +
+  'a key is left alone. Remove the option. If a handler relies on a rollback or on SET LOCAL, ' +
+  'let it begin a transaction of its own.';
+const LEVEL_WITHOUT_MODE =
+  'pg-idempotency: the option isolationLevel applies only in one transaction, so it needs the ' +
+  'option atomic. Set that to true, or to false if only routes with the rule atomic: true need ' +
+  'the level.';
 
 /**
  * @type {Omit<import('./exchange/exchange.js').Options,
@@ -51,7 +51,7 @@ const defaults = {
   action({ method, originalUrl, url, routeOptions }) {
     return `${method} ${routeOptions?.url ?? pathOf(originalUrl ?? new URL(url).pathname)}`;
   },
-  atomic: true,
+  atomic: false,
   correlationId({ headers }) {
     return typeof headers.get === 'function'
       ? headers.get('correlation-id')
@@ -64,7 +64,6 @@ const defaults = {
     if (event === 'failed' && !isLogged(error)) console.error('%s:', printable(action), error);
   },
   run: ({ _meta, sessionId }) => _meta?.run ?? sessionId,
-  transactionWithoutKey: true,
 };
 
 /**
@@ -85,6 +84,8 @@ function optionsOf(given) {
     );
   if (typeof atomic !== 'boolean')
     throw new TypeError('pg-idempotency: the option atomic has to be true or false.');
+  if (given?.transactionWithoutKey) throw new TypeError(NO_TRANSACTION_WITHOUT_KEY);
+  if (given?.isolationLevel && given.atomic === undefined) throw new TypeError(LEVEL_WITHOUT_MODE);
   if (keyFormat !== undefined && !KEY_FORMATS.includes(keyFormat))
     throw new TypeError(
       "pg-idempotency: the option keyFormat has to be 'uuidv7', 'uuid' or 'text'.",
@@ -102,52 +103,49 @@ function optionsOf(given) {
  * Builds the adapters for all frameworks, which both idempotency() and protect() return.
  * @param {import('pg').Pool} pool
  * @param {import('./index.js').Options} given
- * @param {{ asksWithoutKey: boolean }} manner
  */
-function wrappersOf(pool, given, { asksWithoutKey }) {
+function wrappersOf(pool, given) {
   const routes = given?.routes ?? {};
-  const ownRulesFor = typeof routes === 'function' ? ruleFunction(routes) : ruleFinder(routes);
   /** @type {import('./exchange/exchange.js').Shared} */
   const shared = {
     options: optionsOf(given),
     bodyLimits: new BodyLimits(given?.maxBodyValues),
-    rulesFor: (request, depth) =>
-      andThen(ownRulesFor(request, depth), (own) => ({
-        singleAttempt: poolsWithMemory.has(pool),
-        ...own,
-      })),
+    rulesFor: typeof routes === 'function' ? ruleFunction(routes) : ruleFinder(routes),
     hasRuleFunction: typeof routes === 'function',
     advice: ADVICE.express,
-    asksWithoutKey,
     database: databaseOf(pool, given?.isolationLevel),
     shortTransactions: new ShortTransactions(pool),
     running: new Running(),
     store: new Store(),
     turns: new Turns(),
   };
-  /** @type {(rules: import('./index.js').Rules) => import('./exchange/exchange.js').Shared} */
-  const overriding = (rules) => ({
+  /**
+   * Each step is one transaction, even if the option or a rule says atomic: false.
+   * @type {import('./exchange/exchange.js').Shared}
+   */
+  const withSteps = {
     ...shared,
     rulesFor: (request, depth) =>
-      andThen(shared.rulesFor(request, depth), (own) => ({ ...own, ...rules })),
-  });
-  const once = overriding({ singleAttempt: true });
+      andThen(shared.rulesFor(request, depth), (own) => ({
+        ...own,
+        atomic: true,
+        keyRequired: true,
+      })),
+  };
   const inExpress = mounted(shared, depthInExpress);
   return {
     idempotent: expressWrapper(inExpress),
     middleware: expressMiddleware(inExpress),
     idempotentRoutes: routesWrapper(inExpress),
     keyed: webWrapper({ ...shared, advice: ADVICE.web }),
-    // Each step is one transaction, even if the option or a rule says atomic: false.
     inSteps: stepsWrapper(
-      expressWrapper(mounted(overriding({ atomic: true }), depthInExpress)),
-      webWrapper({ ...overriding({ atomic: true, keyRequired: true }), advice: ADVICE.web }),
+      expressWrapper(mounted(withSteps, depthInExpress)),
+      webWrapper({ ...withSteps, advice: ADVICE.web }),
     ),
     idempotentTool: toolWrapper(shared),
     fastify: fastifyPlugin({ ...shared, advice: ADVICE.fastify }),
-    // In Hono and Koa, next() cannot run twice, so their handlers get a single attempt.
-    hono: honoMiddleware(webWrapper(mounted({ ...once, advice: ADVICE.hono }, depthInHono))),
-    koa: koaMiddleware(mounted({ ...once, advice: ADVICE.koa }, depthInKoa)),
+    hono: honoMiddleware(webWrapper(mounted({ ...shared, advice: ADVICE.hono }, depthInHono))),
+    koa: koaMiddleware(mounted({ ...shared, advice: ADVICE.koa }, depthInKoa)),
     interceptor: nestInterceptor({ ...inExpress, advice: ADVICE.nest, hasGuards: true }),
     drain: () => shared.running.drain(),
   };
@@ -159,10 +157,7 @@ function wrappersOf(pool, given, { asksWithoutKey }) {
  */
 function idempotency(pool, given) {
   checkPool(pool);
-  const wrappers = wrappersOf(pool, given, { asksWithoutKey: true });
-  const hasChosen = Object.hasOwn(given ?? {}, 'transactionWithoutKey') || given?.atomic === false;
-  if (given?.atomic === undefined) warn('idempotency()', UNCHOSEN_MODE);
-  if (!hasChosen) warn('idempotency()', UNCHOSEN_WITHOUT_KEY);
+  const wrappers = wrappersOf(pool, given);
   watchPool(pool);
   return { pool: ambient(pool), ...wrappers };
 }
@@ -178,20 +173,14 @@ function protect(pools, given) {
     );
   }
   const [first, ...others] = [pools].flat();
-  if (others.length > 0 && given.atomic !== false) {
+  if (others.length > 0 && given.atomic === true) {
     throw new TypeError(
-      'pg-idempotency: one transaction cannot span several pools. Set the option atomic to false.',
+      'pg-idempotency: one transaction cannot span several pools. Remove the option atomic.',
     );
   }
   const pool = adopt(first);
   others.forEach(adopt);
-  const { transactionWithoutKey = false } = given;
-  const wrappers = wrappersOf(
-    pool,
-    { ...given, transactionWithoutKey },
-    { asksWithoutKey: transactionWithoutKey },
-  );
-  if (given.atomic === undefined) warn('protect()', UNCHOSEN_MODE);
+  const wrappers = wrappersOf(pool, given);
   return Object.assign(wrappers.middleware, wrappers);
 }
 

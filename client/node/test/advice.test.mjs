@@ -1,6 +1,5 @@
 // What the package tells the operator: at the start, and when a route needs another option or rule.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
 import { readFile } from 'node:fs/promises';
 import { test } from 'node:test';
 import express from 'express';
@@ -27,25 +26,12 @@ async function assertOneWarning(pattern) {
 /** Each warning comes once per route, so each test has a route of its own. */
 const serviceOf = (handler, options) => service(handler, { path: newPath(), ...options });
 
-for (const way of ['protect', 'idempotency']) {
-  test(`${way}() warns once at the start until the option atomic is set`, () => {
-    const counts = [undefined, true, false].map((atomic) => {
-      const options = `{ principal: () => 1, transactionWithoutKey: false, atomic: ${atomic} }`;
-      const start = `require('pg-idempotency').${way}(new (require('pg').Pool)(), ${options});`;
-      const cwd = new URL('.', import.meta.url);
-      const { stderr } = spawnSync(process.execPath, ['--eval', start + start], { cwd });
-      return String(stderr).match(/failed logins.*atomic to false.*atomic: true/g)?.length ?? 0;
-    });
-    assert.deepEqual(counts, [1, 0, 0]);
-  });
-}
-
 test('an unknown keyFormat is refused at the start', () => {
   assert.throws(() => service(() => {}, { keyFormat: 'uuidv4' }), /'uuidv7', 'uuid' or 'text'/);
 });
 
 test('a key of another format names keyFormat once', async () => {
-  const { send } = serviceOf(() => {});
+  const { send } = serviceOf(() => {}, { keyFormat: 'uuidv7' });
   for (const key of ['first', 'second'])
     assert.equal(await send({ 'Idempotency-Key': key }), '400 validation_failed');
   await assertOneWarning(/option keyFormat to 'text'/);

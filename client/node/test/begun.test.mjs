@@ -8,7 +8,7 @@ import Fastify from 'fastify';
 import { Hono } from 'hono';
 import Koa from 'koa';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
-import { newPath, pool, post, postTwice, protection } from './log_support.mjs';
+import { newPath, pool, postTwice, protection } from './log_support.mjs';
 import { effects, insert, principal } from './support.mjs';
 
 const signedIn = (options) => protection({ principal: () => principal, atomic: true, ...options });
@@ -87,15 +87,6 @@ for (const [application, serve] of Object.entries(APPLICATIONS)) {
     });
   }
 }
-
-test('without a key, an exception after writeHead() commits nothing either', async () => {
-  const name = randomUUID();
-  const request = await APPLICATIONS['the middleware of Express'](
-    signedIn({ transactionWithoutKey: true }),
-    failingAfter(BEGINNINGS['writeHead()'], name),
-  );
-  assert.deepEqual([await post(request, '/', { key: null }), await effects(name)], ['500', 0]);
-});
 
 test('Hono: a body that fails after its first part commits nothing', async () => {
   const name = randomUUID();

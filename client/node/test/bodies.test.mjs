@@ -16,13 +16,16 @@ import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
 import { fingerprintsOf } from './node_modules/pg-idempotency/src/http/body.js';
 import { fetchFrom, listen, nestWith } from './entries.mjs';
-import { raise } from './rows.mjs';
 import { newKey, principal, sqlRow } from './support.mjs';
 
 const MB = 1024 * 1024;
 const original = new pg.Pool();
 after(() => original.end());
-const { pool, ...made } = idempotency(original, { principal: () => principal, onEvent() {} });
+const { pool, ...made } = idempotency(original, {
+  atomic: true,
+  principal: () => principal,
+  onEvent() {},
+});
 const sha256 = (bytes) => createHash('sha256').update(bytes).digest('hex');
 const outcomeOf = ({ status, headers }) => (headers.has('idempotent-replay') ? 'replay' : status);
 const post = (key, body, headers) => ({
@@ -258,20 +261,54 @@ test('maxBodyValues has to be a positive integer', () => {
   }
 });
 
-test('maxBodyValues can raise the default limits', async () => {
-  const raised = idempotency(original, { principal: () => principal, maxBodyValues: 3_000_010 });
-  const statusOf = async ({ keyed }, fields) => {
-    const type = { 'Content-Type': 'application/x-www-form-urlencoded' };
-    const POST = keyed(async () => new Response(null, { status: 201 }));
-    return (await POST(webRequest(post(newKey(), '&'.repeat(fields - 1), type)))).status;
-  };
-  assert.equal(await statusOf(made, 300_000), 201);
-  assert.equal(await statusOf(made, 300_001), 413);
-  assert.equal(await statusOf(raised, 300_001), 201);
+/** Resolves with the statuses of requests that have one key, and these bodies. */
+async function statusesOf(bodies, type, options) {
+  const { keyed } = idempotency(original, { principal: () => principal, onEvent() {}, ...options });
+  const POST = keyed(async () => new Response(null, { status: 201 }));
+  const [key, statuses] = [newKey(), []];
+  for (const body of bodies)
+    statuses.push((await POST(webRequest(post(key, body, { 'Content-Type': type })))).status);
+  return statuses;
+}
+
+const FORM = 'application/x-www-form-urlencoded';
+/** The same JSON twice, and then with other bytes. */
+const retriesOf = (values) =>
+  ['', '', ' '].map((end) => JSON.stringify(Array(values).fill(0)) + end);
+
+test('JSON above the default of maxBodyValues is hashed as bytes', async () => {
+  assert.deepEqual(await statusesOf(retriesOf(100_000), 'application/json'), [201, 201, 201]);
+  assert.deepEqual(await statusesOf(retriesOf(100_001), 'application/json'), [201, 201, 422]);
+});
+
+test('maxBodyValues can raise that limit', async () => {
+  const options = { maxBodyValues: 100_001 };
+  assert.deepEqual(
+    await statusesOf(retriesOf(100_001), 'application/json', options),
+    [201, 201, 201],
+  );
+});
+
+test('JSON above the limit gets a 413 on a route with ignored fields', async () => {
+  const options = { routes: { '/**': { ignoredFields: ['/card'] } } };
+  assert.deepEqual(
+    await statusesOf(retriesOf(100_001), 'application/json', options),
+    [413, 413, 413],
+  );
+});
+
+test('keyed(): a form above the limit gets a 413 only if it has a hidden key', async () => {
+  const form = 'a=1&'.repeat(10_000);
+  assert.deepEqual(await statusesOf([form, form, `${form}&`], FORM), [201, 201, 422]);
+  assert.deepEqual(await statusesOf([`${form}idempotency_key=${newKey()}`], FORM), [413]);
 });
 
 test('maxBodyValues does not limit what the application has parsed', async () => {
-  const { idempotent } = idempotency(original, { principal: () => principal, maxBodyValues: 1 });
+  const { idempotent } = idempotency(original, {
+    atomic: true,
+    principal: () => principal,
+    maxBodyValues: 1,
+  });
   const respond = idempotent((req, res) => res.status(201).json(req.body));
   const send = await listen(express().use(express.json(), respond));
   const response = await send(
@@ -291,10 +328,10 @@ test('keyed(): a stream without a length gets a 413 when it passes 2 GB', async 
   assert.equal(response.status, 413);
 });
 
-test('keyed(): each attempt reads a long upload, and the hidden field is its key', async () => {
+test('keyed(): the handler reads a long upload, and the hidden field is its key', async () => {
   const POST = made.keyed(async (request) => {
     const { size } = (await request.formData()).get('file');
-    await pool.query(request.idempotency.attempt === 1 ? raise('40001') : 'SELECT 1');
+    await pool.query('SELECT 1');
     return Response.json(size);
   });
   const field = `${partOf('name="idempotency_key"')}${newKey()}\r\n`;
@@ -332,7 +369,8 @@ test('keyed(): the long fields of an upload have the fingerprint of format 2 too
   const [form, value] = [new FormData(), 'a😀\x01"'.repeat(400_000)];
   form.append('long', value);
   form.append('empty', '');
-  const POST = made.keyed(assert.fail);
+  const options = { principal: () => principal, maxBodyValues: 300_000 };
+  const POST = idempotency(original, options).keyed(assert.fail);
   const key = await storeKeyFor(JSON.stringify([...form]));
   assert.equal(outcomeOf(await POST(webRequest(post(key, form)))), 'replay');
 });

@@ -14,7 +14,7 @@ const SIZE = 400 * 1024 * 1024;
 const MEMORY_TO_ADD = 250 * 1024 * 1024;
 const CHUNK_SIZE = 1024 * 1024;
 const [kind, key] = process.argv.slice(2);
-const options = { principal: () => 'capped', transactionWithoutKey: false, onEvent() {} };
+const options = { principal: () => 'capped', atomic: true, onEvent() {} };
 const { keyed, idempotent, fastify } = idempotency(new pg.Pool(), options);
 const post = { method: 'POST', headers: { 'Idempotency-Key': key } };
 

@@ -189,14 +189,10 @@ for (const [name, { admin, run, check }] of Object.entries(installations)) {
   });
 }
 
-test('without a key, a database needs none of our functions, and COMMIT checks', async () => {
+test('without a key, a database needs none of our functions', async () => {
   const { admin, run } = empty;
-  const write = (pool) => codeOf(pool.query(orphan('tree')));
   await admin.query(tree('tree'));
-  assert.equal(await run((pool) => codeOf(pool.query('SELECT 1'))), 'ok');
-  assert.match(await run(write), /violates foreign key constraint/);
-  await install(admin);
-  assert.equal(await run(write), '23503');
+  assert.equal(await run((pool) => codeOf(pool.query(orphan('tree')))), '23503');
 });
 
 test('a check that cannot run fails the request, and the next one finds its way', async () => {

@@ -166,7 +166,6 @@ export async function serveIn(entry, handler, options, { hook = () => {}, poolOp
     principal: () => principal,
     onEvent,
     atomic: true,
-    transactionWithoutKey: true,
     ...options,
   });
   const run = async (own) => ({

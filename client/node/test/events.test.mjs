@@ -117,9 +117,9 @@ test('two steps that run out of attempts together are one failed event', async (
 });
 
 test('a handler in steps without a key is refused with the code of that problem', async () => {
-  for (const transactionWithoutKey of [true, false]) {
+  for (const atomic of [true, false]) {
     events = [];
-    const options = { onEvent, transactionWithoutKey };
+    const options = { onEvent, atomic };
     const send = await serve(assert.fail, { inSteps: 'inside', options });
     assert.equal((await send()).status, 400);
     assert.deepEqual(summaries(), [['refused', 400, 'validation_failed']]);

@@ -101,13 +101,6 @@ test('a request ends if its handler has dropped a client with a silent query', a
   assert.match(log.mock.calls.map((call) => call.arguments[0]).join(), /statement_timeout/);
 });
 
-test('pool.query() drops a read-only connection in a transaction without a key', async () => {
-  const options = { atomic: true, transactionWithoutKey: true };
-  const { send, pool } = service(({ write }) => write(), options);
-  await pool.query(TURN_READ_ONLY);
-  assert.deepEqual([await send({}), await send({})], ['500', '201']);
-});
-
 test("a write in the handler's own read-only transaction costs no connection", async () => {
   const writeInVain = async ({ pool, write }) => {
     const client = await pool.connect();

@@ -29,7 +29,12 @@ async function serve(
   const stream = { write: (line) => logged.push(JSON.parse(line)) };
   const app = Fastify({ logger: { level: 'error', stream }, forceCloseConnections: true });
   apps.push(app);
-  const made = protect(pool, { principal: () => principal, onEvent() {}, ...options });
+  const made = protect(pool, {
+    atomic: true,
+    principal: () => principal,
+    onEvent() {},
+    ...options,
+  });
   earlier(app);
   await app.register(made.fastify);
   later(app, write);
@@ -69,7 +74,7 @@ function manualTimeout() {
 const WITHOUT_KEY = {
   'with patterns': { atomic: false },
   'with a function for the rules': { atomic: false, routes: async () => ({}) },
-  'in a transaction': { atomic: true, transactionWithoutKey: true },
+  'on an atomic route': { atomic: true },
 };
 for (const [how, options] of Object.entries(WITHOUT_KEY)) {
   test(`without a key, ${how}: current() works in a hook for the handler's result`, async () => {

@@ -80,7 +80,10 @@ test('the server learns whether a script has sent a form, as from all libraries'
 
 for (const reader of ['nothing', 'parseBody', 'formData']) {
   test(`Hono finds the field, and the handler its form, after a middleware has called ${reader}`, async (t) => {
-    const { pool, keyed } = idempotency(new pg.Pool(), { principal: () => principal });
+    const { pool, keyed } = idempotency(new pg.Pool(), {
+      atomic: true,
+      principal: () => principal,
+    });
     t.after(() => pool.end());
     const middleware = async (c, next) => {
       await c.req[reader]?.();

@@ -1,7 +1,7 @@
 // Hooks run once, after the real commit, and change nothing about the response.
 import assert from 'node:assert/strict';
+import { AsyncResource } from 'node:async_hooks';
 import { randomUUID } from 'node:crypto';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { test } from 'node:test';
 import Fastify from 'fastify';
 import pg from 'pg';
@@ -13,10 +13,9 @@ import { effects, insert, newKey, principal } from './support.mjs';
 const modes = {
   'with a key': { keyOf: newKey },
   'without a key': { keyOf: () => undefined },
-  'with the transaction off': { keyOf: () => undefined, options: { transactionWithoutKey: false } },
 };
 for (const entry of entries) {
-  for (const [mode, { keyOf, options }] of Object.entries(modes)) {
+  for (const [mode, { keyOf }] of Object.entries(modes)) {
     test(`${entry}, ${mode}: a hook follows a success, with its connection back in the pool`, async () => {
       const name = randomUUID();
       const seen = [];
@@ -26,7 +25,7 @@ for (const entry of entries) {
         onCommit(() => seen.push([original.totalCount - original.idleCount, effects(name)]));
         return { status };
       };
-      const { send, original } = await serveIn(entry, handler, options);
+      const { send, original } = await serveIn(entry, handler);
       await send(keyOf());
       status = 201;
       await send(keyOf());
@@ -91,20 +90,17 @@ for (const entry of entries) {
   }
 }
 
-test('a hook of an attempt that was given up does not run, even if it is added late', async () => {
+test('a hook does not run after a conflict, even if it is added late', async () => {
   const calls = [];
-  const secondAttempt = newEvent();
-  const { send } = await serveIn('Express', async ({ pool, onCommit, attempt }) => {
-    onCommit(() => calls.push(attempt));
-    if (attempt === 1) {
-      secondAttempt.happened.then(() => onCommit(() => calls.push('late')));
-      await pool.query(raise('40001'));
-    }
-    secondAttempt.happen();
-    await nextTurn();
+  let addHook;
+  const { send } = await serveIn('Express', async ({ pool, onCommit }) => {
+    addHook = AsyncResource.bind(() => onCommit(() => calls.push('hook')));
+    addHook();
+    await pool.query(raise('40001'));
   });
-  await send(newKey());
-  assert.deepEqual(calls, [2]);
+  assert.equal((await send(newKey())).status, 503);
+  addHook();
+  assert.deepEqual(calls, []);
 });
 
 const observers = {
@@ -126,7 +122,7 @@ for (const [how, onEvent] of Object.entries(observers)) {
 }
 
 test('with the transaction off, Fastify waits for a reply in a callback', async (t) => {
-  const options = { principal: () => principal, transactionWithoutKey: false };
+  const options = { principal: () => principal, atomic: true };
   const { pool, fastify } = idempotency(new pg.Pool(), options);
   t.after(() => pool.end());
   const app = Fastify();

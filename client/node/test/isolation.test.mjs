@@ -33,8 +33,7 @@ const [KEPT, REFUSED] = [/^serializable$/, /ISOLATION LEVEL/];
 const MODES = [
   { options: { atomic: false }, withKey: KEPT, withoutKey: KEPT },
   { options: { atomic: true, ...SERIALIZABLE }, withKey: KEPT, withoutKey: KEPT },
-  { options: { atomic: true, transactionWithoutKey: false }, withKey: REFUSED, withoutKey: KEPT },
-  { options: { atomic: true, transactionWithoutKey: true }, withKey: REFUSED, withoutKey: REFUSED },
+  { options: { atomic: true }, withKey: REFUSED, withoutKey: KEPT },
 ];
 
 for (const [name, connect] of Object.entries(ORMS)) {

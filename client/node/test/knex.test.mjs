@@ -12,7 +12,11 @@ after(() => Promise.all(pools.map((pool) => pool.end())));
 
 function make(config, poolOptions) {
   pools.push(new pg.Pool({ max: 2, ...poolOptions }));
-  const { pool, keyed } = idempotency(pools.at(-1), { principal: () => principal, onEvent() {} });
+  const { pool, keyed } = idempotency(pools.at(-1), {
+    atomic: true,
+    principal: () => principal,
+    onEvent() {},
+  });
   const send = (handler) =>
     keyed(handler)(
       new Request('http://shop.test/', {

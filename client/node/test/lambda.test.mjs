@@ -94,7 +94,12 @@ function eventWith(key, body) {
 
 /** Returns a function that invokes the Lambda function, and resolves with its response. */
 function lambdaOf([framework, adapter], options, create) {
-  const made = protect(pool, { principal: () => principal, onEvent() {}, ...options });
+  const made = protect(pool, {
+    atomic: true,
+    principal: () => principal,
+    onEvent() {},
+    ...options,
+  });
   const handler = ADAPTERS[adapter](FRAMEWORKS[framework](made, create));
   return async (key, body = { sku: 'A-1' }) => {
     const response = await handler(eventWith(key, body), {});
@@ -133,12 +138,4 @@ for (const pair of PAIRS) {
       );
     });
   }
-
-  test(`${place}: a transaction without a key commits`, PATIENCE, async () => {
-    const name = randomUUID();
-    const options = { atomic: true, transactionWithoutKey: true };
-    const invoke = lambdaOf(pair, options, (body) => insert(pool, name).then(() => body));
-    const { summary, text } = await invoke(undefined);
-    assert.deepEqual([summary, text, await effects(name)], ['201', '{"sku":"A-1"}', 1]);
-  });
 }

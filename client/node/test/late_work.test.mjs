@@ -92,11 +92,11 @@ test('a client from before the response can run a transaction after it', async (
   assert.deepEqual(await rows.take(), ['job']);
 });
 
-test('later work runs only for the attempt that commits', async () => {
+test('later work does not run if the commit meets a conflict', async () => {
   const late = [];
   const send = await serve(async (req, res, pool) => {
     const conflict = "DO $$ BEGIN PERFORM pg_sleep(0.05); RAISE SQLSTATE '40001'; END $$";
-    await (req.idempotency.attempt === 1 ? atCommit(pool, conflict) : write(pool, 'order'));
+    await atCommit(pool, conflict);
     res.status(201).json({});
     late.push(
       nextTurn()
@@ -106,7 +106,7 @@ test('later work runs only for the attempt that commits', async () => {
   });
   await send(newKey());
   assert.match((await Promise.all(late))[0], /has ended/);
-  assert.deepEqual(await rows.take(), ['job', 'order']);
+  assert.deepEqual(await rows.take(), []);
 });
 
 test('the rest of a transaction that an error has rolled back does not run', async () => {

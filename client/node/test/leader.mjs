@@ -8,7 +8,7 @@ import { example } from './manual.mjs';
 
 const [setUp, listens] = process.argv.slice(2);
 const pool = new pg.Pool({ max: 1 });
-const options = { principal: () => 42, keyFormat: 'text', maxBodyValues: 1000, atomic: false };
+const options = { principal: () => 42, keyFormat: 'text' };
 
 /** @param {{ atomic: boolean }} mode */
 async function serveKey(mode) {

@@ -37,10 +37,8 @@ for (const [kind, statementsFor] of Object.entries(ways)) {
     });
     const locks = [`${newLock()}`, `-${newLock()}123456`, `-${newLock()}, -${newLock()}`];
     for (const lock of locks) {
-      for (const key of [newKey(), undefined]) {
-        const { json } = await send(key, { lock });
-        assert.deepEqual([lock, json, await isFree(lock)], [lock, { wasFree: false }, true]);
-      }
+      const { json } = await send(newKey(), { lock });
+      assert.deepEqual([lock, json, await isFree(lock)], [lock, { wasFree: false }, true]);
     }
   });
 }

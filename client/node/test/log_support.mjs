@@ -11,7 +11,7 @@ process.removeAllListeners('warning').on('warning', ({ message }) => warnings.pu
 
 /** protect() with own commits, for users in request.user. */
 export const protection = (options) =>
-  protect(pool, { principal: ({ user }) => user, atomic: false, onEvent() {}, ...options });
+  protect(pool, { principal: ({ user }) => user, onEvent() {}, ...options });
 
 /** Resolves with the warnings so far that have this text, such as a path. */
 export async function logged(text) {

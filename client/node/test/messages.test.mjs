@@ -1,6 +1,5 @@
 // Warnings, the log, and errors in the setup.
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { format } from 'node:util';
@@ -17,7 +16,6 @@ async function serveRoute(route, handler, options) {
   const made = idempotency(newPool(), {
     principal: () => principal,
     atomic: true,
-    transactionWithoutKey: true,
     ...options,
   });
   const app = express().use(made.idempotent(express.Router().post(route, handler)));
@@ -57,7 +55,6 @@ test('paths that a client makes up cause a limited number of warnings', async (t
   const { keyed } = idempotency(new pg.Pool(), {
     principal: () => undefined,
     atomic: true,
-    transactionWithoutKey: true,
   });
   const POST = keyed(async () => new Response());
   const headers = { 'Idempotency-Key': newKey() };
@@ -88,7 +85,6 @@ test('the header X-Idempotency-Key causes a warning', async (t) => {
   const { keyed } = idempotency(new pg.Pool(), {
     principal: () => principal,
     atomic: true,
-    transactionWithoutKey: true,
   });
   const init = { method: 'POST', headers: { 'X-Idempotency-Key': newKey() } };
   await keyed(async () => new Response())(new Request('http://shop.test/orders', init));
@@ -113,22 +109,7 @@ for (const [kind, [statements, count]] of Object.entries(failedLogins)) {
     for (const key of [newKey(), newKey(), undefined, undefined])
       await send(key, undefined, { target: key ? keyed : unkeyed });
     const found = warnings.filter((text) => /rolls that write back.*atomic: false/.test(text));
-    assert.equal(found.length, 2 * count);
-  });
-}
-
-for (const [options, count] of [
-  ['{}', 1],
-  ['{ transactionWithoutKey: true }', 0],
-  ['{ transactionWithoutKey: false }', 0],
-]) {
-  test(`the options ${options} cause ${count ? 'one' : 'no'} warning at the start`, () => {
-    const start = `require('pg-idempotency').idempotency(new (require('pg').Pool)(), ${options});`;
-    const { stderr } = spawnSync(process.execPath, ['--eval', start + start], {
-      cwd: new URL('.', import.meta.url),
-      encoding: 'utf8',
-    });
-    assert.equal(stderr.match(/failed logins.*transactionWithoutKey/g)?.length ?? 0, count, stderr);
+    assert.equal(found.length, count);
   });
 }
 
@@ -161,7 +142,6 @@ test('after the error handler, a warning names the route with its mount path', a
   const { pool, idempotent } = idempotency(newPool(), {
     principal: () => principal,
     atomic: true,
-    transactionWithoutKey: true,
   });
   const fail = async () => {
     await insert(pool, 'undone');

@@ -39,7 +39,7 @@ export function service(handler, { pool = newPool(), pools = pool, path = '/', .
   const errors = [];
   const onEvent = ({ event, error, detail }) =>
     event === 'failed' && detail !== 'outcome_unknown' && errors.push(error);
-  const made = protect(pools, { principal: () => principal, atomic: false, onEvent, ...options });
+  const made = protect(pools, { principal: () => principal, onEvent, ...options });
   const write = (target = pool) => insert(target, name);
   let runs = 0;
   const POST = made.keyed(async ({ idempotency }) => {

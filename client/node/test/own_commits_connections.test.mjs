@@ -9,12 +9,11 @@ import { protect } from 'pg-idempotency';
 import { listen } from './entries.mjs';
 import { marks, newPool, service } from './own_commits.mjs';
 import { collectWarnings, ignore, inTransaction } from './rows.mjs';
-import { effects, insert, newKey, newPath, principal, sqlRow } from './support.mjs';
+import { effects, insert, newKey, principal, sqlRow } from './support.mjs';
 
 const pool = newPool();
 const protection = () => protect(pool, { principal: () => principal, atomic: false, onEvent() {} });
 const post = (key) => ({ method: 'POST', headers: { 'Idempotency-Key': key }, redirect: 'manual' });
-const OPEN_WRITES = /before earlier middleware has committed its writes/;
 
 /** Middleware for Koa and Hono that gives later ones a transaction, as for row-level security. */
 const transactional = (context, next) =>
@@ -36,18 +35,16 @@ async function failAfterCommitInKoa(work) {
   return [(await request(init, '/')).status, (await request(init, '/')).status];
 }
 
-test("Koa: earlier middleware's commit of the handler's write has the mark", async (t) => {
-  const [name, warnings] = [randomUUID(), collectWarnings(t)];
+test("Koa: earlier middleware's commit of the handler's write has the mark", async () => {
+  const name = randomUUID();
   assert.deepEqual(await failAfterCommitInKoa((client) => insert(client, name)), [500, 409]);
   assert.equal(await effects(name), 1);
-  assert.doesNotMatch(warnings.join(), OPEN_WRITES);
 });
 
 test("Koa: earlier middleware's commit has no mark after a read", async (t) => {
   const warnings = collectWarnings(t);
   assert.deepEqual(await failAfterCommitInKoa((client) => client.query('SELECT 1')), [500, 201]);
   assert.match(warnings.join(), /without a write/);
-  assert.doesNotMatch(warnings.join(), OPEN_WRITES);
 });
 
 test('later work of others on a shared client does not mark', async (t) => {
@@ -66,36 +63,6 @@ test('later work of others on a shared client does not mark', async (t) => {
     assert.equal(await send(), '201');
   }
 });
-
-const NOTHING = /^$/;
-const WORK = {
-  'a write': [(client) => insert(client, 'order'), OPEN_WRITES],
-  'a write after the mark': [
-    (client) => insert(pool, 'log').then(() => insert(client, 'order')),
-    OPEN_WRITES,
-  ],
-  'a read': [(client) => client.query('SELECT 1'), /without a write/],
-  'a write that it has committed': [
-    async (client) => {
-      await insert(client, 'order');
-      await client.query('COMMIT');
-      await client.query('BEGIN');
-    },
-    NOTHING,
-  ],
-};
-for (const [kind, [work, expected]] of Object.entries(WORK)) {
-  test(`Hono: a success after ${kind} in an earlier transaction gets ${expected === NOTHING ? 'no' : 'one'} warning`, async (t) => {
-    const warnings = collectWarnings(t);
-    const app = new Hono().use(transactional, protection().hono);
-    app.post('*', (c) => work(c.client).then(() => c.text('made', 201)));
-    assert.equal((await app.request(newPath(), post(newKey()))).status, 201);
-    assert.deepEqual(
-      warnings.map((one) => expected.test(one)),
-      expected === NOTHING ? [] : [true],
-    );
-  });
-}
 
 test('Hono: a redirect is stored although its write commits later', async (t) => {
   collectWarnings(t);

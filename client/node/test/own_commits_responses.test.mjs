@@ -272,7 +272,7 @@ test('Express: an exception is a failure, even if its error handler responds wit
 });
 
 test('Express: a router that passes a request on leaves its key to the next one', async () => {
-  const atomic = protect(pool, { principal: () => principal });
+  const atomic = protect(pool, { atomic: true, principal: () => principal });
   const app = express().use(
     protection().idempotent(express.Router()),
     atomic.idempotent((req, res) => res.json({})),
@@ -300,7 +300,7 @@ test('Express: a wrapper inside of the middleware does nothing', async () => {
   ]);
 });
 
-test('steps win over the option, and inside of own commits they fail before any work', async () => {
+test('steps win over the option, also inside of own commits', async () => {
   const made = protection();
   let steps = 0;
   const handler = made.inSteps(async (req, res) =>
@@ -312,6 +312,5 @@ test('steps win over the option, and inside of own commits they fail before any 
     '200 replay',
   ]);
   const inside = await read(await withKey(await listen(express().use(made, handler)))());
-  assert.deepEqual([inside.status, steps], [500, 1]);
-  assert.match(inside.text, /Give this route the rule atomic: true/);
+  assert.deepEqual([inside.status, steps], [200, 2]);
 });

@@ -15,7 +15,7 @@ import pg from 'pg';
 import { idempotency, idempotencyField } from 'pg-idempotency';
 import { example } from './manual.mjs';
 import { effects, insert, newKey, principal, serve, sqlRow } from './support.mjs';
-import { hurry, stopClock } from './rows.mjs';
+import { hurry } from './rows.mjs';
 
 test('a user with a number gets a principal', async () => {
   const id = Math.floor(Math.random() * 1e9);
@@ -55,7 +55,7 @@ test('headers of other middleware stay, and the server adds its own', async () =
   const id = randomUUID();
   const send = await serve(async (req, res) => res.status(201).json({ id, version: 3 }), { before: [express.json(), limit], options });
   const key = newKey();
-  for (const response of [await send(), await send(key), await send(key)]) {
+  for (const response of [await send(key), await send(key)]) {
     const headers = ['x-rate-limit', 'location', 'etag'].map((name) => response.headers.get(name));
     assert.deepEqual(headers, ['7', `/orders/${id}`, '"3"']);
   }
@@ -72,7 +72,7 @@ test('a weak ETag of Express is not sent, and every other one is kept', async ()
   for (const [prepare, etag] of ways) {
     const send = await serve((req, res) => prepare(res) && res.status(201).json({}));
     const key = newKey();
-    for (const response of [await send(), await send(key), await send(key)]) {
+    for (const response of [await send(key), await send(key)]) {
       assert.equal(response.status, 201);
       assert.match(String(response.headers.get('etag')), etag);
     }
@@ -115,8 +115,7 @@ test('an error handler can send a stream', async () => {
   assert.deepEqual([response.status, response.text], [409, 'sorry']);
 });
 
-test('a refusal whose session is lost does not skip the error handler', async (t) => {
-  stopClock(t);
+test('a refusal whose session is lost does not skip the error handler', async () => {
   let session;
   const onError = (pool) => async (error, req, res, next) => {
     if (session) await pool.query('SELECT pg_terminate_backend($1, 60000)', [session]);
@@ -133,7 +132,7 @@ test('a refusal whose session is lost does not skip the error handler', async (t
 });
 
 test('Fastify stores streams and raw responses that end', async () => {
-  const { pool, fastify } = idempotency(new pg.Pool(), { principal: () => principal, onEvent() {} });
+  const { pool, fastify } = idempotency(new pg.Pool(), { atomic: true, principal: () => principal, onEvent() {} });
   const app = Fastify().addHook('onClose', () => pool.end());
   app.post('/older', async () => ({}));
   await app.register(fastify);
@@ -223,7 +222,7 @@ test('the programs in README.md run, and a retry gets the first response', async
   const wholeOf = (part) => `import express from 'express';
     import pg from 'pg';
     import { idempotency } from 'pg-idempotency';
-    const { pool, idempotent, inSteps } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 42 });
+    const { pool, idempotent, inSteps } = idempotency(new pg.Pool({ database: 'shop' }), { atomic: true, principal: () => 42 });
     const bank = { charge: async () => ({ id: 'ch_1' }) };
     const api = express.Router();
     ${part.replace('/payments', '/orders')}

@@ -105,7 +105,7 @@ test('a connection that Knex has lent before protect() goes back to its pool', a
 test('without a key, nobody is asked, no statement is added, and nothing is logged', async () => {
   const refuse = () => assert.fail('it was called');
   warnings.length = 0;
-  for (const options of [{ atomic: true }, { atomic: false, transactionWithoutKey: true }]) {
+  for (const options of [{ atomic: true }, { atomic: false }]) {
     const pool = newPool();
     const tags = [];
     pool.on('connect', ({ connection }) =>
@@ -134,7 +134,10 @@ test('protect() says what is wrong with its arguments', () => {
     () => protect(newPool(), { ...options, atomic: 'no' }),
     /atomic has to be true or false/,
   );
-  assert.throws(() => protect([newPool(), newPool()], options), /Set the option atomic to false/);
+  assert.throws(
+    () => protect([newPool(), newPool()], { ...options, atomic: true }),
+    /cannot span several pools/,
+  );
 });
 
 test('one transaction leaves another protected pool alone, and warns', async () => {

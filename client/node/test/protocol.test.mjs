@@ -84,7 +84,11 @@ async function roundTrips(t, { keyOf, options, queries }) {
   t.after(() => original.end());
   let count;
   original.on('connect', (client) => client.connection.on('readyForQuery', () => count++));
-  const { pool, keyed } = idempotency(original, { principal: () => principal, ...options });
+  const { pool, keyed } = idempotency(original, {
+    atomic: true,
+    principal: () => principal,
+    ...options,
+  });
   const POST = keyed(async () => {
     for (const query of queries) await pool.query(...query);
     return Response.json({});
@@ -107,9 +111,8 @@ test('a key adds two round trips to those of the handler', async (t) => {
   assert.equal(await roundTrips(t, { keyOf: newKey, queries }), queries.length + 2);
 });
 
-test('with the transaction off, a request without a key runs no statement of ours', async (t) => {
-  const options = { transactionWithoutKey: false };
-  assert.equal(await roundTrips(t, { keyOf: () => undefined, options, queries }), queries.length);
+test('a request without a key runs no statement of ours', async (t) => {
+  assert.equal(await roundTrips(t, { keyOf: () => undefined, queries }), queries.length);
 });
 
 test('connectionTimeoutMillis limits the wait for a connection', async () => {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { serveIn, someEntries } from './entries.mjs';
-import { ignore, newRows, raise, recordWire, stopClock } from './rows.mjs';
+import { ignore, newRows, raise, recordWire } from './rows.mjs';
 import { newKey, serve, sqlRow } from './support.mjs';
 
 const rows = newRows();
@@ -114,25 +114,25 @@ test('a final status that the handler makes of a timeout of the driver is not st
 });
 
 const accidents = {
-  'a deadlock': raise('40P01'),
-  'a lost connection': 'SELECT pg_terminate_backend(pg_backend_pid())',
+  'a deadlock': [raise('40P01'), [201, 201]],
+  'a lost connection': ['SELECT pg_terminate_backend(pg_backend_pid())', [503, 201]],
 };
-for (const [kind, statement] of Object.entries(accidents)) {
-  test(`a handler that catches ${kind} and goes on writes once`, async (t) => {
-    stopClock(t);
+for (const [kind, [statement, statuses]] of Object.entries(accidents)) {
+  test(`a handler that catches ${kind} and goes on writes once`, async () => {
+    let runs = 0;
     const send = await serve(async (req, res, pool) => {
       await rows.write(pool, 'before');
-      if (req.idempotency.attempt === 1) await pool.query(statement).catch(ignore);
+      if (++runs === 1) await pool.query(statement).catch(ignore);
       await rows.write(pool, 'after').catch(ignore);
       res.status(201).json({});
     });
     const key = newKey();
-    assert.deepEqual([(await send(key)).status, isReplay(await send(key))], [201, true]);
+    assert.deepEqual([(await send(key)).status, (await send(key)).status], statuses);
     assert.deepEqual(await rows.take(), ['after', 'before']);
   });
 }
 
-test('a prepared statement of the handler works again after its table gets a column', async () => {
+test('a prepared statement of the handler works in the retry after its table gets a column', async () => {
   await sqlRow('CREATE TABLE growing (a integer)');
   const handler = async (req, res, pool) => {
     const { fields } = await pool.query({ name: 'growing', text: 'SELECT * FROM growing' });
@@ -141,7 +141,8 @@ test('a prepared statement of the handler works again after its table gets a col
   const send = await serve(handler, { poolOptions: { max: 1 } });
   assert.deepEqual((await send(newKey())).json, { columns: 1 });
   await sqlRow('ALTER TABLE growing ADD COLUMN b integer');
-  assert.deepEqual((await send(newKey())).json, { columns: 2 });
+  const key = newKey();
+  assert.deepEqual([(await send(key)).status, (await send(key)).json], [503, { columns: 2 }]);
 });
 
 test('a burst of requests does not stall on the default pool', async () => {

@@ -153,7 +153,7 @@ test('a route that has passed the request on does not give it its name', async (
 test('a refusal in front of the routes has the name of its route', async () => {
   const prefix = newPath();
   const request = await inExpress('/:shop/orders')(
-    protection({ principal: () => principal }),
+    protection({ principal: () => principal, keyFormat: 'uuid' }),
     prefix,
   );
   for (const path of SHOPS) assert.equal(await post(request, prefix + path, { key: 'a' }), '400');

@@ -9,6 +9,7 @@ import { newPool } from './own_commits.mjs';
 import { effects, insert, newKey, serve } from './support.mjs';
 
 const { pool, idempotent, idempotentRoutes, middleware } = idempotency(newPool(), {
+  atomic: true,
   principal: (req) => req.user,
   onEvent() {},
 });
@@ -86,7 +87,7 @@ for (const [name, data] of Object.entries(failures)) {
     const [failed, retry, replay] = [await send(key), await send(key), await send(key)];
     assert.deepEqual(
       [failed.status, retry.json.data.second, replay.headers.get('idempotent-replay'), runs],
-      [503, 2, 'true', 2],
+      [200, 2, 'true', 2],
     );
   });
 }

@@ -49,17 +49,6 @@ export function hurry(t, patience = 1000) {
   t.mock.method(globalThis, 'setTimeout', shorter);
 }
 
-/**
- * Stops the clock by which the package measures an attempt, so that an attempt is short even on a
- * slow machine. Returns the function that lets milliseconds pass.
- * @param {import('node:test').TestContext} t
- */
-export function stopClock(t) {
-  let now = Math.ceil(performance.now());
-  t.mock.method(performance, 'now', () => now);
-  return (milliseconds) => void (now += milliseconds);
-}
-
 /** A promise, and the function that resolves it. */
 export function newEvent() {
   const event = {};

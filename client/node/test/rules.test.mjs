@@ -24,6 +24,7 @@ for (const atomic of [true, false]) {
 
   test(`atomic: ${atomic}: a replay keeps the cookies of earlier middleware, and two of one name`, async () => {
     const made = protect(pool, {
+      atomic: true,
       principal: () => principal,
       ...rules({ replayCookies: ['basket'] }),
     });
@@ -62,7 +63,10 @@ for (const atomic of [true, false]) {
 test('a function gives each operation on one path its own rules', async () => {
   const routes = (req) =>
     ({ login: { exclude: true }, checkout: { atomic: false } })[req.body.operationName];
-  const app = express().use(express.json(), protect(pool, { principal: () => principal, routes }));
+  const app = express().use(
+    express.json(),
+    protect(pool, { atomic: true, principal: () => principal, routes }),
+  );
   const request = await listen(
     app.use((req, res) => insert(pool, req.body.name).then(() => res.status(500).json({}))),
   );
@@ -117,7 +121,7 @@ test('the function for the rules gets the request, whatever members the applicat
   const paths = [];
   const routes = (req) => void paths.push(req.path);
   const ask = (req, res, next) => next(void (req.asked = ['a question']));
-  const made = protect(pool, { principal: () => principal, routes });
+  const made = protect(pool, { atomic: true, principal: () => principal, routes });
   const request = await listen(express().use(ask, made, (req, res) => res.json({})));
   await request({ method: 'POST', headers: { 'Idempotency-Key': newKey() } }, '/questions');
   assert.deepEqual(paths, ['/questions']);

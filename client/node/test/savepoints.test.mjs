@@ -15,7 +15,7 @@ const { sql, write } = rows;
 const FAIL = 'SELECT 1 / 0';
 
 /**
- * Runs a handler with and without a key. Its request has to end with this status and these rows.
+ * Runs a handler with a key. Its request has to end with this status and these rows.
  * @param {(pool: pg.Pool, client: pg.PoolClient) => Promise<unknown>} work
  * @param {{ names: string[], status: number, error?: RegExp, responds?: number }} expected
  */
@@ -26,11 +26,9 @@ async function check(work, { names, status, error = /^$/, responds = 201 }) {
     client.release();
     res.status(responds).json({});
   });
-  for (const key of [newKey(), undefined]) {
-    const response = await send(key);
-    assert.match(response.json.error ?? '', error);
-    assert.deepEqual([response.status, await rows.take()], [status, names]);
-  }
+  const response = await send(newKey());
+  assert.match(response.json.error ?? '', error);
+  assert.deepEqual([response.status, await rows.take()], [status, names]);
 }
 const commits = (names, work) => check(work, { names, status: 201 });
 const fails = (error, work) => check(work, { names: [], status: 500, error });

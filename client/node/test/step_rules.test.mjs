@@ -106,13 +106,13 @@ test('a hook of a step runs once, when that step commits', async () => {
   };
   const send = await serve(handler, { inSteps });
   const key = newKey();
-  assert.deepEqual([(await send(key)).status, (await send(key)).status], [500, 201]);
+  for (const status of [503, 500, 201]) assert.equal((await send(key)).status, status);
   assert.deepEqual(log, ['reserved', 'bank', 'bank', 'done']);
 });
 
 /** Sends a request to a handler in steps, after a middleware that runs this statement. */
 async function sendAfter(statement) {
-  const made = idempotency(newPool(), { principal: () => principal, onEvent() {} });
+  const made = idempotency(newPool(), { atomic: true, principal: () => principal, onEvent() {} });
   const middleware = (req, res, next) => made.pool.query(statement).then(() => next());
   const handler = made.inSteps(async (req, res) => {
     await req.idempotency.step('pay', () => write(made.pool, 'payment'));

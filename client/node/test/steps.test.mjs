@@ -5,7 +5,6 @@ import { test } from 'node:test';
 import Fastify from 'fastify';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
-import { stopClock } from './rows.mjs';
 import { errorUrl, newKey, principal, serve, sqlRow } from './support.mjs';
 
 await sqlRow(
@@ -191,18 +190,10 @@ for (const inSteps of ['alone', 'inside']) {
 
   test(`${inSteps}: it needs a key and a user`, async () => {
     const bank = makeBank();
-    const options = [{}, { transactionWithoutKey: false }];
-    for (const option of options)
-      assert.equal(
-        (await (await serve(pay(bank), { inSteps, options: option }))(undefined, { amount: 1 }))
-          .status,
-        400,
-      );
+    const send = await serve(pay(bank), { inSteps });
+    assert.equal((await send(undefined, { amount: 1 })).status, 400);
     const nobody = await serve(pay(bank), { inSteps, options: { principal: () => undefined } });
-    assert.match(
-      (await nobody(newKey(), { amount: 1 })).json.error,
-      /principal\(\) has to return the user/,
-    );
+    assert.equal((await nobody(newKey(), { amount: 1 })).status, 401);
     const unknown = await serve(pay(bank), {
       inSteps,
       options: { principal: () => randomUUID(), createPrincipals: false },
@@ -249,8 +240,7 @@ test('an expired key leads to no second payment', async () => {
   );
 });
 
-test('a step whose transaction fails runs again', async (t) => {
-  stopClock(t);
+test('a step whose transaction fails runs in the retry', async () => {
   let runs = 0;
   const send = await serve(
     async (req, res, pool) => {
@@ -262,7 +252,8 @@ test('a step whose transaction fails runs again', async (t) => {
     },
     { inSteps: 'alone' },
   );
-  assert.deepEqual((await send(newKey())).json, { value: 2 });
+  const key = newKey();
+  assert.deepEqual([(await send(key)).status, (await send(key)).json], [503, { value: 2 }]);
 });
 
 test('writes that begin while a step commits go to the pool', async () => {
@@ -301,6 +292,7 @@ test('only a handler of inSteps() has steps', async () => {
 
 test('Fastify: a handler in steps needs a key', async (t) => {
   const { pool, fastify, inSteps } = idempotency(new pg.Pool(), {
+    atomic: true,
     principal: () => principal,
     onEvent() {},
   });

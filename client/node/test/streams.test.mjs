@@ -19,7 +19,11 @@ const MB = 1024 * 1024;
 const rows = newRows();
 const original = new pg.Pool();
 after(() => original.end());
-const { pool, ...made } = idempotency(original, { principal: () => principal, onEvent() {} });
+const { pool, ...made } = idempotency(original, {
+  atomic: true,
+  principal: () => principal,
+  onEvent() {},
+});
 const post = (key) => ({ method: 'POST', headers: key ? { 'Idempotency-Key': key } : {} });
 const senderTo = (server) => {
   const request = fetchFrom(server);
@@ -175,7 +179,7 @@ for (const [status, names] of [
       const headers = ['location', 'set-cookie'].map((name) => response.headers.get(name));
       assert.deepEqual(
         [response.status, ...headers, await response.text(), await rows.take()],
-        [status, '/orders/1', 'a=1', body, names],
+        [status, '/orders/1', 'a=1', body, one ? names : ['order']],
       );
     }
     const retry = await send(key);

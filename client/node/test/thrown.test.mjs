@@ -13,7 +13,7 @@ import { effects, insert, newKey, principal } from './support.mjs';
 
 const pool = newPool();
 const protection = (options) =>
-  protect(pool, { principal: () => principal, onEvent() {}, ...options });
+  protect(pool, { atomic: true, principal: () => principal, onEvent() {}, ...options });
 
 /** Sends a request twice, and resolves with the summaries of its responses. */
 async function twice(request, key) {
@@ -61,17 +61,15 @@ for (const [framework, serve] of Object.entries(REDIRECTING)) {
     const request = await serve(protection(options), work);
     return [...(await twice(request, key)), await effects(name)];
   }
-  const withoutKey = { atomic: true, transactionWithoutKey: true };
 
   test(`${framework}: a thrown redirect keeps the write`, async () => {
     for (const atomic of [true, false])
       assert.deepEqual(await outcomeOf(303, { atomic }, newKey()), ['303', '303 replay', 1]);
-    assert.deepEqual(await outcomeOf(303, withoutKey), ['303', '303', 2]);
+    assert.deepEqual(await outcomeOf(303, { atomic: true }), ['303', '303', 2]);
   });
 
   test(`${framework}: an error with another service's redirect is a failure`, async () => {
     assert.deepEqual(await outcomeOf(302, { atomic: true }, newKey()), ['303', '303', 0]);
-    assert.deepEqual(await outcomeOf(302, withoutKey), ['303', '303', 0]);
   });
 }
 

@@ -21,7 +21,7 @@ import { newKey, principal, serve } from './support.mjs';
 const servers = entries.filter((entry) => entry !== 'keyed()');
 const original = new pg.Pool();
 after(() => original.end());
-const made = idempotency(original, { principal: () => principal, onEvent() {} });
+const made = idempotency(original, { atomic: true, principal: () => principal, onEvent() {} });
 const post = (key, init) => ({ method: 'POST', headers: { 'Idempotency-Key': key }, ...init });
 
 /** A payment whose first run waits for the bank until the test lets it go on. */
@@ -58,15 +58,14 @@ async function checkTimeout(payment, status, send) {
 }
 
 for (const entry of servers) {
-  for (const key of [newKey(), undefined]) {
-    test(`${entry}: after a timeout's 503 ${key ? 'with' : 'without'} a key, the handler commits nothing`, async () => {
-      const payment = slowPayment();
-      let requests = 0;
-      const hook = (respond) => void (++requests === 1 && payment.atBank.then(() => respond(503)));
-      const { send } = await serveIn(entry, ({ pool }) => payment.run(pool), {}, { hook });
-      await checkTimeout(payment, 503, () => send(key));
-    });
-  }
+  test(`${entry}: after a timeout's 503 with a key, the handler commits nothing`, async () => {
+    const payment = slowPayment();
+    let requests = 0;
+    const hook = (respond) => void (++requests === 1 && payment.atBank.then(() => respond(503)));
+    const { send } = await serveIn(entry, ({ pool }) => payment.run(pool), {}, { hook });
+    const key = newKey();
+    await checkTimeout(payment, 503, () => send(key));
+  });
 
   test(`${entry}: after a timeout during the wait for the key, the handler does not start`, async () => {
     let timeOut;

@@ -29,6 +29,7 @@ async function connect({
   ...options
 }: any = {}) {
   const { pool, idempotentTool } = idempotency(original, {
+    atomic: true,
     principal: () => principal,
     onEvent() {},
     ...options,
@@ -113,7 +114,10 @@ test('a tool without arguments has keys for other services, and jobs after the c
 
 /** Serves the tool "own", and returns a function that resolves with the whole result of a call. */
 async function serveTool(config: any, callback: (pool: pg.Pool, input: any) => Promise<unknown>) {
-  const { pool, idempotentTool } = idempotency(original, { principal: () => principal });
+  const { pool, idempotentTool } = idempotency(original, {
+    atomic: true,
+    principal: () => principal,
+  });
   const server = new McpServer({ name: 'shop', version: '1' });
   idempotentTool(server)('own', config, (input: any): any => callback(pool, input));
   const client = new Client({ name: 'agent', version: '1' });

@@ -19,13 +19,10 @@ test('a handler can run queries in parallel', async () => {
   const name = randomUUID();
   const warnings = [];
   process.on('warning', (warning) => warnings.push(warning));
-  const send = await serve(
-    async (req, res, pool) => {
-      await Promise.all([1, 2, 3, 4].map(() => insert(pool, name)));
-      res.status(201).json({});
-    },
-    { options: { transactionWithoutKey: false } },
-  );
+  const send = await serve(async (req, res, pool) => {
+    await Promise.all([1, 2, 3, 4].map(() => insert(pool, name)));
+    res.status(201).json({});
+  });
   assert.equal((await send(newKey())).status, 201);
   assert.equal(await effects(name), 4);
   assert.deepEqual(warnings, []); // pg 9 will refuse what pg 8 warns of
@@ -34,9 +31,7 @@ test('a handler can run queries in parallel', async () => {
 test('writes that the handler does not wait for end with its transaction', async () => {
   for (const [key, status, count] of [
     [newKey(), 201, 2],
-    [undefined, 201, 2],
     [newKey(), 500, 0],
-    [undefined, 500, 0],
   ]) {
     const name = randomUUID();
     let inUse;
@@ -91,28 +86,26 @@ test('a query that waits for a cursor that was left open runs before the commit'
 
 test('a request that waits for a connection asks the pool in its own context', async () => {
   const tenant = new AsyncLocalStorage();
-  const asking = [];
-  let arrive;
-  const allArrived = new Promise((resolve) => {
-    arrive = resolve;
-  });
+  const { promise: allArrived, resolve: arrive } = Promise.withResolvers();
+  const [asking, running] = [[], []];
   let count = 0;
+  const enter = (req, res, next) => {
+    tenant.run(++count, next);
+    if (count === 3) arrive();
+  };
   const send = await serve(
     async (req, res, pool, original) => {
       original.connect = () =>
         asking.push(tenant.getStore()) && pg.Pool.prototype.connect.call(original);
-      const query = pool.query('SELECT 1');
-      if (count === 3) arrive();
-      await Promise.all([query, allArrived]);
+      running.push(tenant.getStore());
+      await Promise.all([pool.query('SELECT 1'), allArrived]);
       res.json({});
     },
-    {
-      before: [express.json(), (req, res, next) => tenant.run(++count, next)],
-      poolOptions: { max: 1 },
-    },
+    { before: [express.json(), enter], poolOptions: { max: 1 } },
   );
-  await Promise.all([send(), send(), send()]);
-  assert.deepEqual(asking, [1, 2, 3]);
+  await Promise.all([send(newKey()), send(newKey()), send(newKey())]);
+  assert.deepEqual(asking, running.slice(1));
+  assert.deepEqual(running.toSorted(), [1, 2, 3]);
 });
 
 test('a key works on a pool in pipeline mode', async () => {
@@ -143,7 +136,7 @@ test('the server parses the statements of the package once a connection', async 
       const { rows } = await pool.query('SELECT name FROM pg_prepared_statements ORDER BY name');
       prepared = rows.map((row) => row.name);
       await insert(pool, name);
-      if (req.body.forget && req.idempotency.attempt === 1) await pool.query('DEALLOCATE ALL');
+      if (req.body.forget) await pool.query('DEALLOCATE ALL');
       res.status(201).json({});
     },
     { poolOptions: { max: 1 } },
@@ -152,7 +145,7 @@ test('the server parses the statements of the package once a connection', async 
     assert.equal((await send(newKey(), { forget })).status, 201);
   assert.deepEqual(
     [prepared, await effects(name)],
-    [['idempotency_has_deferrable', 'idempotency_open'], 4],
+    [['idempotency_close', 'idempotency_has_deferrable', 'idempotency_open'], 4],
   );
   await send(newKey());
   assert.deepEqual(prepared, [
@@ -160,7 +153,6 @@ test('the server parses the statements of the package once a connection', async 
     'idempotency_has_deferrable',
     'idempotency_open',
   ]);
-  // Without a key, nothing can run again.
   assert.equal((await send(undefined, { forget: true })).status, 201);
   assert.equal((await send(newKey())).status, 201);
   assert.equal(await effects(name), 7);
@@ -220,23 +212,17 @@ test('Knex works through the pool, also if it responds before its transaction en
   assert.equal(await effects(name), 2);
 });
 
-test('a conflict in a transaction of the handler is retried, and a bug is not', async () => {
-  for (const [sqlstate, status, attempts] of [
-    ['40001', 201, 2],
-    ['23505', 500, 1],
+test('a conflict in a transaction of the handler is a 503, and a bug is a 500', async () => {
+  for (const [sqlstate, status] of [
+    ['40001', 503],
+    ['23505', 500],
   ]) {
-    let attempt;
-    const send = await serve(async (req, res, pool) => {
-      ({ attempt } = req.idempotency);
-      await drizzle(pool).transaction(
-        (tx) =>
-          attempt > 1 ||
-          tx.execute(`DO $$ BEGIN RAISE EXCEPTION 'demo' USING ERRCODE = '${sqlstate}'; END $$`),
-      );
-      res.status(201).json({});
-    });
+    const send = await serve((req, res, pool) =>
+      drizzle(pool).transaction((tx) =>
+        tx.execute(`DO $$ BEGIN RAISE SQLSTATE '${sqlstate}'; END $$`),
+      ),
+    );
     assert.equal((await send(newKey())).status, status);
-    assert.equal(attempt, attempts);
   }
 });
 
@@ -260,20 +246,17 @@ test('a transaction with another isolation level is refused', async () => {
   assert.match((await (await serve(handler))(newKey())).json.error, /ISOLATION LEVEL/);
 });
 
-test('an attempt that was given up leaves no effect', async () => {
+test('after a conflict, later work of the handler leaves no effect', async () => {
   const name = randomUUID();
   let late;
   const send = await serve(async (req, res, pool) => {
-    if (req.idempotency.attempt === 1) {
-      late = assert.rejects(
-        once(res, 'finish').then(() => insert(pool, name)),
-        /has ended/,
-      );
-      await pool.query("DO $$ BEGIN RAISE EXCEPTION 'demo' USING ERRCODE = '40001'; END $$");
-    }
-    res.status(201).json({});
+    late = assert.rejects(
+      once(res, 'finish').then(() => insert(pool, name)),
+      /has ended/,
+    );
+    await pool.query("DO $$ BEGIN RAISE SQLSTATE '40001'; END $$");
   });
-  assert.equal((await send(newKey())).status, 201);
+  assert.equal((await send(newKey())).status, 503);
   await late;
   assert.equal(await effects(name), 0);
 });
@@ -339,7 +322,6 @@ test('after many writes, a failed statement ends the request with a clear error'
     res.status(201).json({});
   });
   assert.match((await send(newKey())).json.error, /has failed after 50 writes/);
-  assert.match((await send()).json.error, /has failed after 50 writes/);
   assert.equal(await effects(name), 0);
 });
 
@@ -357,31 +339,15 @@ test('a cursor that waits for another query is an error', async () => {
   assert.match((await send(newKey(), { isOpen: true })).json.error, /a cursor is open/);
 });
 
-test('the transaction of requests without a key can be turned off', async () => {
-  const name = randomUUID();
-  const send = await serve(
-    async (req, res, pool) => {
-      await insert(pool, name);
-      res.status(401).json({});
-    },
-    { options: { transactionWithoutKey: false } },
-  );
-  assert.deepEqual(
-    [
-      (await send()).status,
-      await effects(name),
-      (await send(newKey())).status,
-      await effects(name),
-    ],
-    [401, 1, 401, 1],
-  );
-});
-
 test('a request that never ends gives its connection back when its client has gone', async (t) => {
   hurry(t, 300_000);
   const name = `gone ${randomUUID()}`;
   const original = new pg.Pool({ application_name: name });
-  const { idempotent } = idempotency(original, { principal: () => principal, onEvent() {} });
+  const { idempotent } = idempotency(original, {
+    atomic: true,
+    principal: () => principal,
+    onEvent() {},
+  });
   const server = express()
     .use(
       express.json(),
@@ -411,18 +377,6 @@ test('a request that never ends gives its connection back when its client has go
   await transactions(0);
   server.close();
   await original.end();
-});
-
-test('without a key, a redirect keeps its effect and an error does not', async () => {
-  const name = randomUUID();
-  const send = await serve(async (req, res, pool) => {
-    await insert(pool, name);
-    if (req.body.status === 303) res.redirect(303, '/');
-    else res.status(req.body.status).json({});
-  });
-  assert.equal((await send(undefined, { status: 303 })).status, 303);
-  assert.equal((await send(undefined, { status: 409 })).status, 409);
-  assert.equal(await effects(name), 1);
 });
 
 test('error handlers can use the pool, however many there are', async () => {

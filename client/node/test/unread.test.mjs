@@ -18,7 +18,12 @@ const before = [(req, res, next) => next()];
 
 /** Serves a handler with no parser in front of it. Resolves with a function like fetch(). */
 async function serveUnparsed(handler, options) {
-  const protection = protect(newPool(), { principal: () => principal, onEvent() {}, ...options });
+  const protection = protect(newPool(), {
+    atomic: true,
+    principal: () => principal,
+    onEvent() {},
+    ...options,
+  });
   return listen(express().use(protection, handler));
 }
 
@@ -133,7 +138,7 @@ test('with the bytes in req.rawBody, as the error says, another body is refused'
     req.rawBody = await buffer(req);
     next();
   };
-  const protection = protect(newPool(), { principal: () => principal, onEvent() {} });
+  const protection = protect(newPool(), { atomic: true, principal: () => principal, onEvent() {} });
   const request = await listen(express().use(keepBytes, protection, (req, res) => res.json({})));
   const headers = { 'Idempotency-Key': newKey() };
   const send = (body) => request({ method: 'POST', headers, body }, '/');

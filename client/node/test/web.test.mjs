@@ -13,7 +13,7 @@ import { effects, insert, newKey, principal } from './support.mjs';
 const original = new pg.Pool({ max: 3 });
 after(() => original.end());
 const make = (options) =>
-  idempotency(original, { principal: () => principal, onEvent() {}, ...options });
+  idempotency(original, { atomic: true, principal: () => principal, onEvent() {}, ...options });
 const { pool, keyed, inSteps } = make();
 
 const request = (key, { body = {}, path = 'orders', ...init } = {}) =>
@@ -166,32 +166,11 @@ test('a stream is sent as it comes without a key, and is a clear error with one'
   }
 });
 
-test('without a key, the options count', async () => {
-  const id = '01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa';
-  const options = make({ location: (one) => `${new URL(one.url).pathname}/{resource_id}` });
-  const response = await options.keyed(async () =>
-    Response.json({ id, version: 3 }, { status: 201 }),
-  )(request());
-  assert.deepEqual(
-    ['location', 'etag'].map((name) => response.headers.get(name)),
-    [`/orders/${id}`, '"3"'],
-  );
+test('a required key that is missing gets a 400', async () => {
   assert.equal(
     (await make({ keyRequired: true }).keyed(async () => new Response())(request())).status,
     400,
   );
-  for (const [transactionWithoutKey, count] of [
-    [true, 0],
-    [false, 1],
-  ]) {
-    const name = newKey();
-    const made = make({ transactionWithoutKey });
-    await made.keyed(async () => {
-      await insert(made.pool, name);
-      return new Response(null, { status: 403 });
-    })(request());
-    assert.equal(await effects(name), count);
-  }
 });
 
 test('a handler that reads, or returns something else, or gets no Request', async () => {
@@ -214,8 +193,6 @@ test('a body that was read before is an error, but Hono can read it again', asyn
     keyed(async (c) => {
       const { name } = await c.req.json();
       await insert(pool, name);
-      if (c.req.raw.idempotency.attempt === 1)
-        await pool.query("DO $$ BEGIN RAISE EXCEPTION 'conflict' USING ERRCODE = '40001'; END $$");
       return c.json({ name, valid: c.req.valid('json') }, 201);
     }),
   );

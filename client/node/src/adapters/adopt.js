@@ -6,13 +6,7 @@ const { warn } = require('../base/log.js');
 const { watchPool } = require('../own_commits/watch.js');
 const { surviveLossInHandover } = require('../postgres/driver.js');
 const { current, isInside } = require('../transaction/transaction.js');
-const {
-  ambient,
-  isPool,
-  originals,
-  poolsOfConnectedPrisma,
-  poolsWithMemory,
-} = require('../transaction/pool.js');
+const { ambient, isPool, originals, poolsOfConnectedPrisma } = require('../transaction/pool.js');
 
 /** @typedef {import('../own_commits/short_transactions.js').Pool} Pool */
 
@@ -120,9 +114,6 @@ function adoptKnex(client) {
   };
   const original = poolWith({ options, connect, connectOutside }, () => !client.pool);
   watchPool(original);
-  // This Knex belongs to MikroORM 6, whose entities still count as saved after a rollback. So by
-  // default, we do not run a handler on this pool a second time (the rule singleAttempt).
-  if (client.ormConfig) poolsWithMemory.add(original);
   const choose = chooserFor(original);
   client.acquireConnection = () => choose().connect();
   // Knex sets __knex__disposed if a query has timed out, and that connection has to be discarded. A

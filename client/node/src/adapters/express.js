@@ -33,8 +33,8 @@ const NO_EARLY_CLAIM =
  * @param {Exchange} exchange
  * @param {NodeResponse} response
  */
-const heldFor = ({ hasOwnCommits, isKeyed }, response) =>
-  hasOwnCommits ? new RecordedResponse(response) : new HeldResponse(response, isKeyed);
+const heldFor = ({ hasOwnCommits }, response) =>
+  hasOwnCommits ? new RecordedResponse(response) : new HeldResponse(response);
 
 /**
  * @param {Shared} shared
@@ -44,7 +44,6 @@ const heldFor = ({ hasOwnCommits, isKeyed }, response) =>
  */
 async function handle(shared, handler, [request, response, next], onBegin) {
   request.originalUrl ??= request.url; // plain node:http does not set originalUrl
-  const { url, baseUrl, params } = request;
   const whileReadable = keepReadable(request);
   const start = (/** @type {Next} */ done) =>
     whileReadable(() => (handler ? handler(request, response, done) : done()));
@@ -61,11 +60,8 @@ async function handle(shared, handler, [request, response, next], onBegin) {
   const isOver = () => held instanceof RecordedResponse && held.isGiven;
   const final = await exchange.respond({
     held,
-    runsOnce: !handler,
     run(resolve, reject) {
       if (!handler) return start(next);
-      // A router may have changed these members in an earlier attempt.
-      Object.assign(request, { url, baseUrl, params });
       /** @type {Next} */
       const done = (error) => {
         if (isOver()) return next(error);
@@ -211,8 +207,7 @@ function routesWrapper(shared) {
 }
 
 /**
- * Builds the middleware that protects everything after it, such as a GraphQL server. Express cannot
- * run the later middleware twice, so a request gets a single attempt.
+ * Builds the middleware that protects everything after it, such as a GraphQL server.
  * @param {Shared} shared
  * @returns {Middleware}
  */

@@ -124,7 +124,6 @@ function keepLatin1(reply) {
 
 class HeldReply {
   #reply;
-  #isKeyed;
   #hasOwnCommits;
   #before;
   #raw;
@@ -159,17 +158,14 @@ class HeldReply {
 
   /**
    * @param {Reply} reply
-   * @param {{ isKeyed: boolean, hasOwnCommits: boolean }} exchange
+   * @param {{ hasOwnCommits: boolean }} exchange
    */
-  constructor(reply, { isKeyed, hasOwnCommits }) {
+  constructor(reply, { hasOwnCommits }) {
     this.#reply = reply;
-    this.#isKeyed = isKeyed;
     this.#hasOwnCommits = hasOwnCommits;
     this.#before = { statusCode: reply.statusCode, headers: headersOf(reply) };
     this.outerCookies = cookiesIn(this.#before.headers);
-    this.#raw = hasOwnCommits
-      ? new RecordedResponse(reply.raw)
-      : new HeldResponse(reply.raw, isKeyed);
+    this.#raw = hasOwnCommits ? new RecordedResponse(reply.raw) : new HeldResponse(reply.raw);
     this.#beforeHooks = this.#before.headers;
     intercept(reply, 'send', (send) => {
       this.noteHeaders();
@@ -242,7 +238,7 @@ class HeldReply {
   give(payload, send) {
     const reply = this.#reply;
     const canReplace = Boolean(this.#source) && canBeTimeout(reply.statusCode);
-    // Ignore the response of an abandoned attempt, and any second response. Only a timeout can
+    // Ignore the response of an abandoned handler, and any second response. Only a timeout can
     // replace the first response, if that is a stream of which the client has got nothing yet.
     if (isStale() || (this.#given && !canReplace)) return;
     const kind = kindOf(payload);
@@ -301,11 +297,7 @@ class HeldReply {
     const headers = addedHeaders(ofHandler, this.#before.headers);
     if (this.#raw.hasBegun && !this.#hasOwnCommits) throw new Error(STREAMED);
     if (waiting.kind !== 'stream') return { status, headers, body: payload || undefined };
-    if (this.#isKeyed) return { status, headers, ...(await this.#read(payload, waiting)) };
-    // Fastify adds its error listener only after the commit. Until then, an error of the stream
-    // would end the process.
-    payload.on?.('error', () => {});
-    return { status, headers, body: payload, isStream: true };
+    return { status, headers, ...(await this.#read(payload, waiting)) };
   }
 
   /**
@@ -355,10 +347,6 @@ class HeldReply {
     // Remove each header first, because Fastify appends to Set-Cookie instead of replacing it.
     for (const name of Object.keys(headers)) reply.removeHeader(name);
     reply.code(final.status).headers(headers).headers(given.ofHooks);
-    if (final.isStream) {
-      given.send(null, final.body);
-      return;
-    }
     const kind = final.isOurs ? likelyKindOf(final) : given.kind;
     // PostgreSQL may have reformatted a JSON body, which changes its length.
     if (reply.hasHeader('content-length'))
@@ -367,7 +355,7 @@ class HeldReply {
     // that header and Transfer-Encoding.
     if (kind !== 'stream' && reply.hasHeader('transfer-encoding'))
       reply.removeHeader('transfer-encoding');
-    if (this.#isKeyed) keepLatin1(reply);
+    keepLatin1(reply);
     // If a hook passes on undefined, Fastify keeps the previous payload, so removing it takes null.
     const nothing = given.payload === undefined ? undefined : null;
     given.send(null, payloadOf(final.body, kind) ?? nothing);

@@ -86,7 +86,7 @@ function checkResponse({ finalized, res, error }) {
 }
 
 /**
- * @param {(handler: AnyHandler) => AnyHandler} keyed whose rules allow a single attempt
+ * @param {(handler: AnyHandler) => AnyHandler} keyed
  * @returns {(context: any, next: () => Promise<void>) => Promise<void>}
  */
 const honoMiddleware = (keyed) => async (context, next) => {

@@ -169,7 +169,7 @@ async function handle(exchange, ctx, { next, resolve, reject }) {
 }
 
 /**
- * @param {import('../exchange/exchange.js').Shared} shared whose rules allow a single attempt
+ * @param {import('../exchange/exchange.js').Shared} shared
  * @returns {(ctx: any, next: () => Promise<unknown>) => Promise<unknown>}
  */
 function koaMiddleware(shared) {

@@ -5,14 +5,13 @@ const { Exchange, isProtected, isWrite } = require('../exchange/exchange.js');
 const { HeldResponse, afterEnd, mute } = require('../http/held.js');
 const { watchServerOf } = require('../exchange/unprotected_writes.js');
 const { isInTimer, isTimeoutResult } = require('../http/timeouts.js');
-const { RecordedResponse } = require('../http/recorded.js');
+const { heldFor } = require('./express.js');
 const { warn } = require('../base/log.js');
 const { Unavailable, decide, sqlstateOf } = require('../base/retry.js');
 
 /** @typedef {import('../exchange/exchange.js').Shared} Shared */
 /** @typedef {import('../http/messages.js').NodeResponse} NodeResponse */
-/** @typedef {{ dispatch(...args: Arguments): void }} Route of Express */
-/** @typedef {import('../http/messages.js').Request & { route: Route }} Request */
+/** @typedef {import('../http/messages.js').Request} Request */
 /** @typedef {[Request, NodeResponse, (error?: unknown) => void]} Arguments of a controller */
 
 const MUTATION =
@@ -65,34 +64,25 @@ class Interception {
  * @param {Shared} shared
  * @param {{ args: Arguments, handler: { handle(): unknown }, interception: Interception }} call
  */
-async function handle(shared, { args: [request, response, next], handler, interception }) {
+async function handle(shared, { args: [request, response], handler, interception }) {
   const exchange = await Exchange.begin(shared, request);
   if (exchange.isLeftAlone) {
     afterEnd(response, (status) => exchange.endWithoutTransaction(status));
     interception.resolve(exchange.inScope(() => bound(handler.handle(), () => {})));
     return;
   }
-  const held = exchange.hasOwnCommits
-    ? new RecordedResponse(response)
-    : new HeldResponse(response, exchange.isKeyed);
+  const held = heldFor(exchange, response);
   /** @type {unknown} */
   let outage;
   const onError = (/** @type {unknown} */ error) => {
     if (held instanceof HeldResponse) held.expectErrorOfHandler();
     const isOutage = error instanceof Unavailable || decide(sqlstateOf(error)) === 'unavailable';
-    if (isOutage && exchange.isKeyed) outage = error;
+    if (isOutage) outage = error;
   };
   const final = await exchange.respond({
     held,
     outage: () => outage,
-    run() {
-      outage = undefined;
-      // An earlier attempt may have settled the promise that intercept() returned. Nest accepts
-      // only one result from that promise, so a new attempt then has to dispatch the whole route
-      // again.
-      if (!interception.isPending) request.route.dispatch(request, response, next);
-      else interception.resolve(bound(handler.handle(), onError));
-    },
+    run: () => interception.resolve(bound(handler.handle(), onError)),
     fail: interception.fail,
     skip: (ours, done) => done(),
   });

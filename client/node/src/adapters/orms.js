@@ -4,12 +4,7 @@
 const { promisify } = require('node:util');
 const { surviveLoss } = require('../postgres/driver.js');
 const { member } = require('../transaction/link.js');
-const {
-  isUnclaimed,
-  originalOf,
-  poolsOfConnectedPrisma,
-  poolsWithMemory,
-} = require('../transaction/pool.js');
+const { isUnclaimed, originalOf, poolsOfConnectedPrisma } = require('../transaction/pool.js');
 const { requireIsolation } = require('./orm_isolation.js');
 
 /** @typedef {import('pg').Pool} Pool */
@@ -106,9 +101,6 @@ function connectKnex(db, pool) {
     throw new TypeError('pg-idempotency: connectKnex() needs Knex with the client pg.');
   const { options } = originalOf(pool);
   requireIsolation(options, client.connectionSettings);
-  // This Knex belongs to MikroORM 6, whose entities still count as saved after a rollback. So by
-  // default, we do not run a handler on this pool a second time (the rule singleAttempt).
-  if (client.ormConfig) poolsWithMemory.add(originalOf(pool));
   keepTimeout(pool, timeoutOfKnex(client.config));
   const afterCreate = client.config.pool?.afterCreate;
   // Knex calls a function that gives its settings only when it connects, so we wait until then too.
@@ -165,7 +157,6 @@ function connectSequelize(db, pool) {
       'pg-idempotency: connectSequelize() needs Sequelize 6 with the dialect postgres.',
     );
   requireIsolation(originalOf(pool).options, manager.config.dialectOptions);
-  poolsWithMemory.add(originalOf(pool));
   keepTimeout(pool, manager.config.pool.acquire);
   prepareConnections(pool, (client) => prepareForSequelize(db, client));
   const types = { getTypeParser: manager.getTypeParser.bind(manager) };
@@ -206,7 +197,6 @@ function typeOrmOptions(pool) {
  */
 function mikroOrmOptions(pool, options = {}) {
   const { driverOptions, schemaGenerator } = options;
-  poolsWithMemory.add(originalOf(pool));
   const onPoolCreated = (/** @type {Pool} */ own) => {
     requireIsolation(originalOf(pool).options, own.options);
     keepTimeout(pool, own.options.connectionTimeoutMillis);

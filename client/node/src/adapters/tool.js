@@ -64,9 +64,9 @@ async function resultOf(response) {
   const result = await response.json();
   if (response.headers.get('content-type') === 'application/problem+json') {
     if (!response.headers.has('retry-after')) throw new Error(result.detail);
-    throw new Error(
-      'The first call is still running. Call the tool again with the same arguments.',
-    );
+    const reason =
+      response.status === 409 ? 'The first call is still running' : 'The server is busy';
+    throw new Error(`${reason}. Call the tool again with the same arguments.`);
   }
   if (!isReplay(response)) return result;
   // The language model cannot see the header Idempotent-Replay, so a note tells it of the replay.

@@ -78,21 +78,14 @@ function headersOf(response) {
 
 /**
  * Converts the Response of a handler that runs in one transaction to the plain object that Exchange
- * works with. With a key, it throws for a stream that cannot be stored.
+ * works with. Throws for a stream that cannot be stored.
  * @param {Response} response
- * @param {{ isKeyed: boolean, action: () => string }} request
+ * @param {() => string} action
  * @returns {Promise<Given>}
  */
-async function givenBy(response, { isKeyed, action }) {
+async function givenBy(response, action) {
   const { status } = response;
   const headers = headersOf(response);
-  if (!isKeyed) {
-    // Without a key nothing is stored, so only JSON is read: we may derive headers from its
-    // members, such as Location from "id".
-    const isJson = /^application\/json *(;|$)/.test(String(headers['content-type']));
-    if (!isJson) return { status, headers, isStream: true };
-    return { status, headers, body: Buffer.from(await response.arrayBuffer()) };
-  }
   const body = await collected(response);
   if (body) return { status, headers, body };
   current.getStore()?.interrupt();
@@ -104,7 +97,7 @@ async function givenBy(response, { isKeyed, action }) {
 
 /**
  * @param {Given} final
- * @param {Response | undefined} own the handler's Response in its last attempt, if any
+ * @param {Response | undefined} own the handler's Response, if any
  */
 function responseOf(final, own) {
   const headers = new Headers(final.isOurs ? {} : own?.headers);
@@ -113,7 +106,6 @@ function responseOf(final, own) {
     for (const value of [values].flat()) headers.append(name, value);
   }
   const init = { status: final.status, statusText: final.isOurs ? '' : own?.statusText, headers };
-  if (final.isStream) return new Response(own?.body, init);
   const content = /** @type {string | Buffer<ArrayBuffer> | undefined} */ (final.body);
   const body = content?.length ? content : null;
   if (body && headers.has('Transfer-Encoding')) {
@@ -163,10 +155,9 @@ function standInFor(error, { hasOwnCommits }) {
  * error is thrown to the framework only after the exchange has ended, so the framework's error page
  * is never stored.
  * @param {Exchange} exchange
- * @param {(attempt: number) => Promise<{ own: Response, given: Given }>} run
+ * @param {() => Promise<{ own: Response, given: Given }>} run
  */
 async function respond(exchange, run) {
-  let attempts = 0;
   /** @type {Response | undefined} */
   let own;
   /** @type {{ error: unknown } | undefined} */
@@ -179,9 +170,8 @@ async function respond(exchange, run) {
       reset() {},
     },
     run(resolve, reject) {
-      failure = undefined;
       const transaction = current.getStore();
-      run(++attempts).then((result) => {
+      run().then((result) => {
         own = result.own;
         if (isTimeoutResult(own)) transaction?.interrupt();
         resolve(result.given);
@@ -289,13 +279,12 @@ async function handle(shared, { request, body, args, call }) {
   if (body.refusal) return responseOf(exchange.refuseBody(body.refusal), undefined);
   if (exchange.isLeftAlone) return withoutTransaction(exchange, call, first);
   const run = async () => checked(await call().catch((error) => successOf(error, first)), action);
-  const showHangUp = isKeyed ? hideOnNode(seen, first) : undefined;
+  const showHangUp = hideOnNode(seen, first);
   try {
     if (exchange.hasOwnCommits) return await withOwnCommits(exchange, run, request.signal);
-    return await respond(exchange, async (attempt) => {
-      if (attempt > 1) body.rewind();
+    return await respond(exchange, async () => {
       const own = await run();
-      return { own, given: await givenBy(own, { isKeyed, action }) };
+      return { own, given: await givenBy(own, action) };
     });
   } finally {
     showHangUp?.();

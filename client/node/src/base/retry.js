@@ -1,5 +1,5 @@
 'use strict';
-// Decides what follows an error of the database: a new attempt, a 503 or a 500. All libraries share
+// Decides what follows an error of the database: another try, a 503 or a 500. All libraries share
 // the test cases in tests/vectors/decisions.json.
 const { setTimeout: sleep } = require('node:timers/promises');
 
@@ -10,21 +10,17 @@ const NO_CONNECTION = '08001';
 const LOST = '08006';
 const TIMEOUT = '57014';
 const CAUSES_MAX = 10;
-// A time limit, of PostgreSQL or of a pooler, can look like any other lost connection. A handler
-// that has run for this many milliseconds may have met one, and would meet it again.
-const LONG_ATTEMPT = 1000;
 
-// Another transaction was in the way, or the session has ended. A new attempt starts afresh.
+// Another transaction was in the way, or the session has ended. Our own statements can run again.
 const AGAIN = /^(40001|40P01|55P03|08006|57P0[1-5])$/;
 // A time limit, a lack of resources, or a server that is read-only. Only a later retry can help.
 const UNAVAILABLE = /^(25P03|25P04|25006|IK001|08|53|57)/;
-const LOSS = /^(08006|57P0[1-5])$/;
 
 /** The database cannot serve this request now. The client gets a 503. */
 class Unavailable extends Error {
   /** @param {{ cause?: unknown, isExhausted?: boolean }} facts */
   constructor({ cause, isExhausted = false }) {
-    super('pg-idempotency: this request has used all its attempts', { cause });
+    super('pg-idempotency: the database cannot serve this request now', { cause });
     this.isExhausted = isExhausted;
   }
 }
@@ -84,18 +80,6 @@ function decideAfter(error, connection) {
 }
 
 /**
- * Whether a time limit may have ended an attempt, so that its handler must not run again.
- * @param {unknown} error that has ended the attempt
- * @param {{ lostAt: number | undefined }} connection
- * @param {number} begunAt when the handler began, from performance.now()
- */
-function isCutOff(error, connection, begunAt) {
-  // The handler may have lost another connection, as between two steps.
-  const isLoss = connection.lostAt !== undefined || LOSS.test(sqlstateOf(error) ?? '');
-  return isLoss && (connection.lostAt ?? performance.now()) - begunAt >= LONG_ATTEMPT;
-}
-
-/**
  * A short random pause, so that two requests do not meet again.
  * @param {number} attempt the one that has failed
  */
@@ -109,7 +93,6 @@ exports.Unavailable = Unavailable;
 exports.decide = decide;
 exports.decideAfter = decideAfter;
 exports.decideOn = decideOn;
-exports.isCutOff = isCutOff;
 exports.isSqlstate = isSqlstate;
 exports.pauseAfter = pauseAfter;
 exports.sqlstateOf = sqlstateOf;

@@ -11,6 +11,17 @@ const { current } = require('../transaction/transaction.js');
 
 const CONTEXT = Symbol('pg-idempotency');
 
+const STEPS_NEED_KEY = {
+  status: 400,
+  detail: 'validation_failed',
+  message: 'This operation needs the header Idempotency-Key.',
+};
+const STEPS_NEED_USER = {
+  status: 401,
+  detail: 'unknown_principal',
+  message: 'This operation needs a user. Sign in first.',
+};
+
 /** The functions that a handler wants to have called after the commit. */
 class Hooks {
   /** @type {(() => unknown)[]} */
@@ -65,10 +76,12 @@ class Context {
   #claim;
   /** @type {string | undefined} takes the place of the key if there is none */
   #randomKey;
-  /** @type {Map<Transaction | undefined, Hooks>} Each attempt and each step has its own. */
+  /** @type {Map<Transaction | undefined, Hooks>} The handler and each step have their own. */
   #hooksOf = new Map();
 
   hasSecret = false;
+  /** Whether the request has a key, but neither a user nor a guest. */
+  lacksUser = false;
   /** @type {Steps | undefined} */
   steps;
   /** @type {import('./excluded_steps.js').ExcludedSteps | undefined} */
@@ -78,9 +91,9 @@ class Context {
   /** @type {() => Promise<void>} The exchange replaces it, unless it leaves the request alone. */
   beginSteps = async () => {
     if (this.excludedSteps) return;
-    this.#route.report('refused', { status: 400, detail: 'validation_failed' });
-    const error = new Error('This operation needs the header Idempotency-Key.');
-    throw Object.assign(error, { status: 400, statusCode: 400, expose: true });
+    const { status, detail, message } = this.lacksUser ? STEPS_NEED_USER : STEPS_NEED_KEY;
+    this.#route.report('refused', { status, detail });
+    throw Object.assign(new Error(message), { status, statusCode: status, expose: true });
   };
 
   /**
@@ -98,7 +111,7 @@ class Context {
   constructor(route, principal) {
     this.#route = route;
     this.#principal = principal ?? NIL;
-    /** The hooks that the latest run of the handler has added. */
+    /** The hooks that the handler has added. */
     this.hooks = this.newHooks();
     // Handlers may take these functions out of their object.
     /** @satisfies {Idempotency & { [CONTEXT]: Context }} */
@@ -116,15 +129,14 @@ class Context {
   }
 
   /**
-   * Before each run of the handler.
+   * Before the handler runs.
    * @param {Transaction | undefined} transaction none with own commits
-   * @param {string} [claim] from idempotency_open
+   * @param {string} claim from idempotency_open
    */
   beginAttempt(transaction, claim) {
-    this.idempotency.attempt++;
+    this.idempotency.attempt = 1;
     this.#claim = claim;
     this.hasSecret = this.#route.rules.oneTimeSecret ?? false;
-    this.steps = undefined;
     this.hooks = this.newHooks(transaction);
   }
 

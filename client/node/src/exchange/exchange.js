@@ -8,8 +8,7 @@ const { KeyedRequest } = require('./keyed_transaction.js');
 const { OwnCommitsRequest } = require('./own_commits.js');
 const { contentTooLarge, problem, reportedStatusOf, unavailable } = require('./responses.js');
 const { Route } = require('./route.js');
-const { respondWithoutKey } = require('./unkeyed.js');
-const { endBody, fingerprintsOf, hasStream, snapshotOf } = require('../http/body.js');
+const { endBody, fingerprintsOf } = require('../http/body.js');
 const { isByScript, keysInForm, readable } = require('../http/form.js');
 const { hideAbort } = require('../http/hang_up.js');
 const { isWrite, noteReachedAdapter } = require('./unprotected_writes.js');
@@ -25,8 +24,8 @@ const { andThen } = require('../base/waiting.js');
 /** @typedef {import('../http/messages.js').Request} Request */
 /** @typedef {import('../index.js').Options} Given */
 /**
- * @typedef {Required<Omit<Given, 'isolationLevel' | 'keyFormat' | 'maxBodyValues' | 'routes'>>
- *   & Pick<Given, 'keyFormat'>} Options
+ * @typedef {Required<Omit<Given, 'isolationLevel' | 'keyFormat' | 'maxBodyValues' | 'routes'
+ *   | 'transactionWithoutKey'>> & Pick<Given, 'keyFormat'>} Options
  */
 /** @typedef {import('./turns.js').Turn} Turn */
 /**
@@ -39,7 +38,6 @@ const { andThen } = require('../base/waiting.js');
  * @property {import('../base/unprotected_writes_advice.js').Advice} advice the warnings for the
  *   adapter's framework
  * @property {boolean} [hasGuards] whether the framework authenticates inside of a route, before us
- * @property {boolean} asksWithoutKey whether principal() is called for each request that writes
  * @property {import('../transaction/pool.js').Database} database
  * @property {import('../own_commits/short_transactions.js').ShortTransactions} shortTransactions
  * @property {import('../base/waiting.js').Running} running
@@ -60,6 +58,10 @@ const { andThen } = require('../base/waiting.js');
 const NO_USER =
   'got an Idempotency-Key, which has no effect, because principal() returned nothing. ' +
   'Authenticate before this package runs, or set the option guest.';
+const REFUSED_WITHOUT_USER =
+  'requires an Idempotency-Key, and has refused one with a 401, because principal() returned ' +
+  'nothing. Authenticate before this package runs, or set the option guest. If this route has no ' +
+  'users, as a webhook has none, give it the rule exclude: true.';
 const PARTIAL_BODY =
   'got a body of which this package saw only a part, so a retry with another file can get a ' +
   'replay, and that file is lost. Run this package before a streaming parser, such as skipper. ' +
@@ -117,16 +119,19 @@ const carriesKey = ({ header }, request) =>
   request.headers[header] !== undefined || keysInForm(request).length > 0;
 
 /**
+ * @param {Options} options
+ * @param {import('../index.js').Rules} rules
+ */
+const requiresKey = (options, rules) => rules.keyRequired ?? options.keyRequired;
+
+/**
  * Whether we do not even ask who sends a request.
- * @param {Shared} shared
+ * @param {Options} options
  * @param {Request} request
  * @param {import('../index.js').Rules} rules
  */
-function ignores({ options, asksWithoutKey }, request, rules) {
-  if (rules.exclude) return true;
-  if (carriesKey(options, request) || (rules.keyRequired ?? options.keyRequired)) return false;
-  return !(rules.atomic ?? options.atomic) || !asksWithoutKey;
-}
+const ignores = (options, request, rules) =>
+  Boolean(rules.exclude) || !(carriesKey(options, request) || requiresKey(options, rules));
 
 class Exchange {
   #shared;
@@ -138,8 +143,6 @@ class Exchange {
   #context;
   /** @type {Identity | undefined} */
   #identity;
-  /** Whether it has a key that has no effect, because it has neither a user nor a guest. */
-  #lacksUser = false;
   #isSeenInPart = false;
 
   /**
@@ -152,7 +155,7 @@ class Exchange {
   static begin(shared, request) {
     noteReachedAdapter(shared, request);
     return andThen(rulesOf(shared, request), (rules) => {
-      const isIgnored = ignores(shared, request, rules);
+      const isIgnored = ignores(shared.options, request, rules);
       const route = new Route(shared.options, request, { rules, isIgnored });
       const pendingSender = isIgnored ? {} : senderOf(shared.options, request, route);
       return andThen(pendingSender, (sender) => new Exchange(shared, request, { route, sender }));
@@ -186,20 +189,22 @@ class Exchange {
 
   /** Whether the handler keeps its own commits, and has a key. */
   get hasOwnCommits() {
-    return this.isKeyed && !this.#isAtomic;
+    return this.isKeyed && !(this.#route.rules.atomic ?? this.#shared.options.atomic);
   }
 
   /**
    * If so, the adapter calls the handler itself with inScope(), and then endWithoutTransaction().
    */
   get isLeftAlone() {
-    if (this.isKeyed) return false;
-    if (this.#route.rules.exclude || !this.#isAtomic) return true;
-    return !this.#shared.options.transactionWithoutKey;
+    return !this.isKeyed && !this.#needsUser;
   }
 
-  get #isAtomic() {
-    return this.#route.rules.atomic ?? this.#shared.options.atomic;
+  /** Whether it has the header on a route that requires one, so its client relies on the key. */
+  get #needsUser() {
+    const { options } = this.#shared;
+    const { rules } = this.#route;
+    const hasHeader = Boolean(this.#request.headers[options.header]);
+    return this.#context.lacksUser && hasHeader && !rules.exclude && requiresKey(options, rules);
   }
 
   /**
@@ -263,19 +268,19 @@ class Exchange {
   async #respond(adapter) {
     const request = this.#request;
     const route = this.#route;
-    const handler = new Handler(adapter, route, { request, isKeyed: this.isKeyed });
+    const handler = new Handler(adapter, route, request);
     const parts = { shared: this.#shared, request, route, context: this.#context, handler };
     const identity = this.#identity;
-    const showAbort = identity && hideAbort(request, this.hasOwnCommits);
+    if (!identity) return this.#refuseWithoutUser(handler);
+    const showAbort = hideAbort(request, this.hasOwnCommits);
     /** @type {Result} */
     let result;
     try {
-      if (identity) result = await this.#respondWithKey(parts, identity);
-      else result = await respondWithoutKey(parts, this.#principal);
+      result = await this.#respondWithKey(parts, identity);
     } catch (error) {
       result = await handler.respondToError(error);
-      // With a key, an error of the handler has had its response already, so this error is ours.
-      if (identity && reportedStatusOf(result) >= 500) route.logged(error);
+      // An error of the handler has had its response already, so this error is ours.
+      if (reportedStatusOf(result) >= 500) route.logged(error);
     }
     route.onResponse(reportedStatusOf(result));
     showAbort?.(handler.isInterrupted);
@@ -287,6 +292,15 @@ class Exchange {
     return ours;
   }
 
+  /** @param {Handler} handler */
+  async #refuseWithoutUser(handler) {
+    const route = this.#route;
+    route.warn(REFUSED_WITHOUT_USER);
+    const refusal = problem(route, 'unknown_principal', { errorUrl: this.#shared.store.errorUrl });
+    await handler.skip(refusal);
+    return refusal;
+  }
+
   /**
    * Throws the errors that the application's error handler has to respond to.
    * @param {Parts} parts
@@ -294,7 +308,6 @@ class Exchange {
    */
   async #respondWithKey(parts, identity) {
     const { request, route } = parts;
-    const isStream = hasStream(request); // before the fingerprint reads it
     try {
       // Read the body before entering the queue, so that a stalled upload cannot block its retry.
       const ignoredFields = [...(route.rules.ignoredFields ?? [])];
@@ -305,8 +318,7 @@ class Exchange {
       const opening = { ...identity, ...route.members, ...fingerprints, holdsBackOlder };
       return await this.#respondInQueue(identity, (turn) => {
         if (this.hasOwnCommits) return new OwnCommitsRequest(parts, opening).respond(turn);
-        const body = { isStream, snapshot: snapshotOf(request) };
-        return new KeyedRequest(parts, opening, body).respond();
+        return new KeyedRequest(parts, opening).respond();
       });
     } catch (error) {
       if (error instanceof Unavailable) return unavailable(route, error);
@@ -345,10 +357,10 @@ class Exchange {
     if (!hasKey && headers[`x-${options.header}`] && options.header === 'idempotency-key')
       this.#route.warn(OTHER_HEADER);
     if (user === undefined) {
-      this.#lacksUser = Boolean(header) || hasField;
+      this.#context.lacksUser = Boolean(header) || hasField;
       return undefined;
     }
-    if (!hasKey && !(this.#route.rules.keyRequired ?? options.keyRequired)) return undefined;
+    if (!hasKey && !requiresKey(options, this.#route.rules)) return undefined;
     const key = header === undefined ? undefined : passable(String(header));
     if (!hasField) return { user, tenant, guest, key };
     const form = { form_keys: this.#formKeys, by_script: isByScript(headers) || undefined };
@@ -370,7 +382,7 @@ class Exchange {
     if (hasLateForm) this.#route.warn(LATE_FORM);
     if (status >= 400) return;
     if (this.#isSeenInPart) this.#route.warn(PARTIAL_BODY);
-    if (this.#lacksUser) this.#shared.running.add(this.#warnOfMissingUser());
+    if (this.#context.lacksUser) this.#shared.running.add(this.#warnOfMissingUser());
   }
 
   /** Asks principal() once more, to tell a visitor from a user who was authenticated too late. */

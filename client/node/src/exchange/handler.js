@@ -1,7 +1,6 @@
 'use strict';
-// Runs the application's handler through a framework's adapter: starts the handler, gets its
-// response before the client does, and decides whether it may run again.
-const { EventEmitter } = require('node:events');
+// Runs the application's handler through a framework's adapter: starts the handler, and gets its
+// response before the client does.
 const { PATIENCE_WITH_KEY, whenGone } = require('../http/hang_up.js');
 const { isTimeoutError } = require('../http/timeouts.js');
 const { current } = require('../transaction/transaction.js');
@@ -17,18 +16,14 @@ const { isThrownSuccess, successStatusOf } = require('./responses.js');
 /**
  * @typedef {object} Adapter
  * @property {import('../http/messages.js').Held} held
- * @property {boolean} [runsOnce] whether run() can be called only once
  * @property {import('../http/messages.js').Start} run starts the handler
  * @property {(error: unknown) => void} fail starts the error handler
  * @property {(response: Response, done: () => void) => void} skip we respond in place of the
  *   handler
- * @property {() => void} [pass] starts the handlers that follow. Express does that only once, and
- *   it calls its error handler only once.
+ * @property {() => void} [pass] starts the handlers that follow.
  * @property {() => unknown} [outage] the handler's error if it means that the database is
  *   unavailable, for a framework that responds to errors before we see them
  */
-
-const PATIENCE_WITHOUT_KEY = 30_000;
 
 const INNER_TRANSACTION =
   'began a transaction while it had another one open, and waited a second for it to end. ' +
@@ -42,80 +37,19 @@ const DENIED_HEAD =
   'response ends, so if your body depends on it, keep a flag of your own, or give the route the ' +
   'rule atomic: false.';
 
-const OBJECTS_MAX = 200;
-// The package restores these, or they belong to the framework.
-const NOT_STATE =
-  /^(_|(body|headers|idempotency|idempotencyOriginal|log|rawHeaders|rawTrailers|route)$)/;
-
-/**
- * Emitters are services, such as sockets and pools, and change all the time.
- * @param {unknown} value
- * @returns {value is object}
- */
-const isData = (value) =>
-  typeof value === 'object' &&
-  value !== null &&
-  !(value instanceof EventEmitter) &&
-  !ArrayBuffer.isView(value);
-
-/**
- * Calls no getter, and does not copy a large cache that all requests share.
- * @param {object} object
- * @returns {unknown[]}
- */
-function contentsOf(object) {
-  if (object instanceof Date) return [object.getTime()];
-  if (object instanceof Map || object instanceof Set)
-    return object.size > OBJECTS_MAX ? [object.size] : [...object.values()];
-  if (Array.isArray(object)) return object.length > OBJECTS_MAX ? [object.length] : [...object];
-  const names = Object.keys(object).slice(0, OBJECTS_MAX);
-  return names.map((name) => Object.getOwnPropertyDescriptor(object, name)?.value);
-}
-
-/** @param {Request} request */
-function rootsOf(request) {
-  const names = Object.keys(request).filter((name) => !NOT_STATE.test(name));
-  const first = request.idempotencyOriginal?.[1]; // the argument of a handler of keyed()
-  const locals = [request.res?.locals, first?.locals, first?.var];
-  const ofLocals = locals.filter(isData).flatMap(contentsOf);
-  return [...names.map((name) => Reflect.get(request, name)), ...ofLocals].filter(isData);
-}
-
-/**
- * Returns a function that says whether the objects that earlier middleware has put on a request,
- * such as the user, are still as they are now. A rollback does not undo their changes. A second run
- * would add to a balance twice, or find nothing left to save.
- * @param {Request} request
- */
-function watchState(request) {
-  const objects = new Set(rootsOf(request));
-  /** @type {Map<object, unknown[]>} */
-  const before = new Map();
-  for (const object of objects) {
-    if (before.size === OBJECTS_MAX) break;
-    const contents = contentsOf(object);
-    before.set(object, contents);
-    for (const value of contents) if (isData(value)) objects.add(value);
-  }
-  return () =>
-    [...before].every(([object, old]) => {
-      const now = contentsOf(object);
-      return now.length === old.length && now.every((value, at) => Object.is(value, old[at]));
-    });
-}
-
 /**
  * Calls a function if the client has gone, and the handler does nothing. It would hold its
  * connection for ever. Returns the function that ends the watch.
  * @param {Request} request
- * @param {{ transaction: Transaction, patience: number }} limit
+ * @param {Transaction} transaction
  * @param {() => void} giveUp
  */
-function watchClient(request, { transaction, patience }, giveUp) {
+function watchClient(request, transaction, giveUp) {
   /** @type {NodeJS.Timeout | undefined} */
   let timer;
   const wait = () => {
-    timer = setTimeout(() => (transaction.hasBeenQuiet(patience) ? giveUp() : wait()), patience);
+    const check = () => (transaction.hasBeenQuiet(PATIENCE_WITH_KEY) ? giveUp() : wait());
+    timer = setTimeout(check, PATIENCE_WITH_KEY);
   };
   const endWatch = whenGone(request, wait);
   return () => {
@@ -136,33 +70,24 @@ class Handler {
   #adapter;
   #route;
   #request;
-  #patience;
 
-  /** Whether the framework lets it run again. */
-  canRunAgain = true;
   /** Whether we have given up on it, as on a stream that does not end. */
   isInterrupted = false;
 
   /**
    * @param {Adapter} adapter
    * @param {import('./route.js').Route} route
-   * @param {{ request: Request, isKeyed: boolean }} facts
+   * @param {Request} request
    */
-  constructor(adapter, route, { request, isKeyed }) {
+  constructor(adapter, route, request) {
     this.#adapter = adapter;
     this.#route = route;
     this.#request = request;
-    this.#patience = isKeyed ? PATIENCE_WITH_KEY : PATIENCE_WITHOUT_KEY;
   }
 
   /** The cookies that earlier middleware has set, and would set for a replay too. */
   get outerCookies() {
     return this.#adapter.held.outerCookies;
-  }
-
-  /** Returns a function that says whether the handler, or a step, may run again. */
-  beforeFirstRun() {
-    return this.#route.rules.singleAttempt ? () => false : watchState(this.#request);
   }
 
   /**
@@ -208,8 +133,7 @@ class Handler {
    * @returns {Promise<Result>}
    */
   async respondToError(error) {
-    const { held, fail, pass } = this.#adapter;
-    if (pass) this.canRunAgain = false;
+    const { held, fail } = this.#adapter;
     if (isOurFailure(error)) this.#route.logged(error);
     const response = await held.next(() => fail(error));
     if (!response) return 'passed';
@@ -232,12 +156,11 @@ class Handler {
    */
   async #respond(transaction) {
     const { held, run, pass } = this.#adapter;
-    if (this.#adapter.runsOnce) this.canRunAgain = false;
     let endWatch = () => {};
     let response;
     try {
       response = await held.next((resolve, reject) => {
-        endWatch = watchClient(this.#request, { transaction, patience: this.#patience }, () => {
+        endWatch = watchClient(this.#request, transaction, () => {
           transaction.interrupt();
           reject(this.#route.error('did not respond, and its client has gone'));
         });
@@ -259,7 +182,6 @@ class Handler {
     if (response) return response;
     if (!transaction.isUsed || !pass) return 'passed';
     // The next handler responds to this work.
-    this.canRunAgain = false;
     return (await held.next(pass)) ?? 'passed';
   }
 }

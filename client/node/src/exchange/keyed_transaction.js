@@ -1,23 +1,15 @@
 'use strict';
 // Runs a handler in one transaction with its key. KeyedRequest runs the handler and decides what to
-// do with its response. KeyedTransaction opens and closes the key, commits, and starts new
-// attempts, for a whole request or for one step.
+// do with its response. KeyedTransaction opens and closes the key, and commits, for a
+// whole request or for one step. It repeats our own statements, but never the application's code.
 const { discardsAsReadOnly } = require('../postgres/read_only.js');
-const {
-  ATTEMPTS,
-  Unavailable,
-  decide,
-  decideAfter,
-  isCutOff,
-  pauseAfter,
-} = require('../base/retry.js');
+const { ATTEMPTS, Unavailable, decideAfter, pauseAfter } = require('../base/retry.js');
 const { Steps } = require('./steps.js');
 const { undoes } = require('./store.js');
 const { Transaction, current } = require('../transaction/transaction.js');
 const {
   factsOf,
   hidesException,
-  isGraphqlFailure,
   responseIfDoomed,
   responseOfServer,
   storedResponse,
@@ -32,13 +24,7 @@ const {
 /** @typedef {import('./store.js').Reply} Reply */
 /** @typedef {import('./handler.js').Result} Result */
 /**
- * How the handler can get the body of its request in another attempt.
- * @typedef {object} Body
- * @property {boolean} isStream then it can read the body only once
- * @property {string | undefined} snapshot the parsed body as it was before the first attempt
- */
-/**
- * What follows a run of the handler:
+ * What follows the handler:
  * - close: the server gets the response now, and decides whether to commit.
  * - close_after_steps: the handler has left this transaction, so a new one reports the response.
  * - roll_back: nothing is stored, and the key stays free.
@@ -64,9 +50,8 @@ const REDIRECT_AFTER_WRITE = 'IK004';
 const TIME_LIMITS = ['25P03', '25P04'];
 
 const WAS_CUT_OFF =
-  'has lost its connection, and does not run again, because a time limit may have cut it off: ' +
-  'idempotency.idle_timeout, idle_in_transaction_session_timeout, transaction_timeout ' +
-  "or a pooler's. " +
+  'has lost its connection to a time limit: idempotency.idle_timeout, ' +
+  'idle_in_transaction_session_timeout or transaction_timeout. ' +
   'If the handler waits for a second connection or another service, give the route the rule ' +
   'atomic: false.';
 
@@ -82,22 +67,19 @@ const isCommitted = ({ next }) => next === 'commit' || next === 'committed';
 class KeyedRequest {
   #parts;
   #opening;
-  #body;
   #keyed;
-  /** @type {Result} That of the last run of the handler. */
+  /** @type {Result} What the handler has responded. */
   #result = 'passed';
-  /** @type {Verdict} That on the last run of the handler. */
+  /** @type {Verdict} */
   #verdict = 'roll_back';
 
   /**
    * @param {Parts} parts
    * @param {Opening} opening
-   * @param {Body} body
    */
-  constructor(parts, opening, body) {
+  constructor(parts, opening) {
     this.#parts = parts;
     this.#opening = opening;
-    this.#body = body;
     this.#keyed = new KeyedTransaction(parts, opening);
   }
 
@@ -109,7 +91,7 @@ class KeyedRequest {
     const { route } = this.#parts;
     try {
       const reply = await this.#keyed.runHandler((transaction, claim) =>
-        this.#attempt(transaction, claim),
+        this.#run(transaction, claim),
       );
       if (this.#verdict === 'close_after_steps')
         return this.#responseTo(await this.#closeAfterSteps());
@@ -125,18 +107,29 @@ class KeyedRequest {
     }
   }
 
+  /** Makes the steps for a handler that holds no transaction, nor its key. */
+  newSteps() {
+    return new Steps(this.#parts, this.#keyed);
+  }
+
+  /**
+   * Stores the response of a handler that has begun with own commits, and has gone on in steps.
+   * @param {Result} result
+   * @param {Steps} steps
+   */
+  async respondAfterSteps(result, steps) {
+    this.#result = steps.refusal ?? result;
+    const isStorable = this.#judgeSteps(steps) === 'close_after_steps';
+    const final = this.#responseTo(isStorable ? await this.#closeAfterSteps() : ROLLED_BACK);
+    return result !== 'passed' && result.isSent ? result : final;
+  }
+
   /** @type {Work} */
-  async #attempt(transaction, claim) {
-    const { request, route, context, handler } = this.#parts;
-    if (!handler.canRunAgain) throw new Unavailable({});
-    const { isStream, snapshot } = this.#body;
-    if (isStream) handler.canRunAgain = false;
-    route.forgetFailure();
+  async #run(transaction, claim) {
+    const { route, context } = this.#parts;
     route.report('started');
     context.beginAttempt(transaction, claim);
     context.beginSteps = () => this.#beginSteps(transaction);
-    // The last run may have changed the body.
-    if (context.idempotency.attempt > 1 && snapshot) request.body = JSON.parse(snapshot);
 
     const result = await this.#runHandler(transaction);
     await transaction.drain();
@@ -175,33 +168,40 @@ class KeyedRequest {
    */
   #judge(transaction) {
     const { route, context } = this.#parts;
-    const { connection, session } = transaction;
-    const { steps } = context;
+    const { session } = transaction;
     const result = this.#result;
-
-    // The refusal of a step is the response. Another request may be running the other steps.
-    if (steps?.refusal) return 'roll_back';
+    if (context.steps) return this.#judgeSteps(context.steps);
 
     // The handler has met an error of ours, so even its error response may be wrong.
-    if (steps?.failure || session.isDoomed) {
-      this.#result = responseIfDoomed(route, steps?.failure ?? session.failure, result);
+    if (session.isDoomed) {
+      this.#result = responseIfDoomed(route, session.failure, result);
       return 'roll_back';
     }
 
     // There is no response to store.
     if (result === 'passed') return 'roll_back';
 
-    // Its steps have committed their own work, and only the response is left.
-    if (steps) return hidesException(result) ? 'roll_back' : 'close_after_steps';
-
-    // The status 200 of GraphQL would make a temporary error final.
-    const hadTemporaryError = [...connection.sqlstates].some((code) => decide(code) !== 'fail');
-    if (hadTemporaryError && isGraphqlFailure(result))
-      throw new Unavailable({ cause: connection.error });
-
     if (result.status >= 400 || result.followsException) warnOfUndoneCommit(route, session);
     else warnIfIdle(route, transaction, result);
     return hidesException(result) ? 'roll_back' : 'close';
+  }
+
+  /**
+   * The steps have committed their own work, and only the response is left. Throws if the client
+   * must not get it.
+   * @param {Steps} steps
+   * @returns {Verdict}
+   */
+  #judgeSteps(steps) {
+    const result = this.#result;
+    // The refusal of a step is the response. Another request may be running the other steps.
+    if (steps.refusal) return 'roll_back';
+    if (steps.failure) {
+      this.#result = responseIfDoomed(this.#parts.route, steps.failure, result);
+      return 'roll_back';
+    }
+    const isStorable = result !== 'passed' && !result.isIncomplete && !hidesException(result);
+    return isStorable ? 'close_after_steps' : 'roll_back';
   }
 
   /**
@@ -249,7 +249,7 @@ class KeyedRequest {
     await transaction.finish();
     const hasWritten = await transaction.undoAndAsk();
     await transaction.end();
-    context.steps = new Steps(this.#parts, this.#keyed);
+    context.steps = this.newSteps();
     if (!hasWritten) {
       transaction.resume();
       return;
@@ -275,12 +275,8 @@ class KeyedTransaction {
   #opening;
   #failures = 0;
   #hasAddedPrincipal = false;
-  /** @type {(() => boolean) | undefined} It exists once code of the application has run. */
-  #mayRunAgain;
-  /** @type {number | undefined} When code of the application began in this attempt. */
-  #begunAt;
-  /** Whether a time limit may have ended an attempt. */
-  #wasCutOff = false;
+  /** Whether code of the application has run. A rollback cannot undo what it did in memory. */
+  #hasRun = false;
   /** @type {unknown} Why the last attempt has failed. */
   #lastError;
   /** @type {Closed | undefined} The last attempt that has tried to commit, until we know more. */
@@ -318,16 +314,14 @@ class KeyedTransaction {
   }
 
   /**
-   * Runs the transaction around code of the application, which cannot always run again.
+   * Runs the transaction around code of the application, which runs at most once.
    * @param {Work} work
    */
   runHandler(work) {
     return this.run((transaction, claim) => {
-      if (this.#wasCutOff) throw this.#giveUpAfterCut(this.#lastError);
-      if (this.#mayRunAgain?.() === false)
-        throw new Unavailable({ cause: this.#lastError, isExhausted: true });
-      this.#mayRunAgain ??= this.#parts.handler.beforeFirstRun();
-      this.#begunAt = performance.now();
+      // The reply to its COMMIT was lost, and the key is free, so that COMMIT has failed.
+      if (this.#hasRun) throw new Unavailable({ cause: this.#lastError, isExhausted: true });
+      this.#hasRun = true;
       return work(transaction, claim);
     });
   }
@@ -338,7 +332,6 @@ class KeyedTransaction {
    */
   async #attempt(work) {
     const transaction = new Transaction(this.#parts.shared.database);
-    this.#begunAt = undefined;
     let reply;
     try {
       reply = await this.#openAndClose(transaction, work);
@@ -354,6 +347,7 @@ class KeyedTransaction {
     }
     if (reply.next === 'again' || reply.next === 'commit_and_again') {
       transaction.abandon();
+      if (this.#closed?.transaction === transaction) this.#closed = undefined;
       return { name: 'temporary_error', error: transaction.connection.error };
     }
     if (isCommitted(reply)) this.#afterCommit();
@@ -412,8 +406,6 @@ class KeyedTransaction {
    */
   #afterError(transaction, error) {
     const { connection, session } = transaction;
-    const isCut = this.#begunAt !== undefined && isCutOff(error, connection, this.#begunAt);
-    this.#wasCutOff ||= isCut;
     const isClosed = this.#closed?.transaction === transaction;
     if (isClosed && connection.isInDoubt) {
       // The next attempt asks the server whether this COMMIT has succeeded.
@@ -421,9 +413,10 @@ class KeyedTransaction {
       return { name: 'temporary_error', error };
     }
     if (isClosed) this.#closed = undefined;
-    if (isCut || TIME_LIMITS.includes(connection.sqlstate ?? '')) {
+    if (TIME_LIMITS.includes(connection.sqlstate ?? '')) {
       transaction.fail();
-      throw this.#giveUpAfterCut(error);
+      this.#parts.route.warn(WAS_CUT_OFF);
+      throw new Unavailable({ cause: error, isExhausted: true });
     }
     const decision = error instanceof Unavailable ? 'fail' : decideAfter(error, connection);
     if (decision === 'again') {
@@ -436,20 +429,14 @@ class KeyedTransaction {
   }
 
   /**
-   * Returns the error that ends the request with a 503, even if the handler of a step catches it.
-   * @param {unknown} cause
-   */
-  #giveUpAfterCut(cause) {
-    this.#parts.route.warn(WAS_CUT_OFF);
-    return new Unavailable({ cause, isExhausted: true });
-  }
-
-  /**
-   * Pauses before the next attempt. Throws Unavailable if none is left.
+   * Pauses before the next attempt. Throws Unavailable if none is left, or if it would have to
+   * run the application's code again.
    * @param {unknown} error why the attempt has failed
    */
   async #prepareNext(error) {
-    if (++this.#failures >= ATTEMPTS) throw new Unavailable({ cause: error, isExhausted: true });
+    const isInVain = this.#hasRun && !this.#closed;
+    if (isInVain || ++this.#failures >= ATTEMPTS)
+      throw new Unavailable({ cause: error, isExhausted: true });
     this.#lastError = error;
     this.#parts.route.report('retried', { error });
     await pauseAfter(this.#failures);

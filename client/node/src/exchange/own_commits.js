@@ -20,6 +20,7 @@ const {
   warnOfNoWrite,
   warnOfStoredOutage,
 } = require('./responses.js');
+const { KeyedRequest } = require('./keyed_transaction.js');
 const { describeCase, failureOf } = require('./unknown_outcome.js');
 
 /** @typedef {import('../http/messages.js').Response} Response */
@@ -40,19 +41,17 @@ const TEMPORARY = /^(40001|40P01|55P03|25006|IK001|08...|53...|57...)$/;
 const BUSY = /^(55P03|57014|53300)$/;
 const SHORT_WAIT = { text: "SET LOCAL lock_timeout = '200ms'" };
 
-const OPEN_WRITES =
-  'has responded with a success before earlier middleware has committed its writes. A retry gets ' +
-  'that response even if the commit fails. Put the middleware that begins the transaction after ' +
-  'this package, and let it commit before the response is sent.';
 const LOST_WRITE =
   'but the database has lost its write in a crash or a failover, or its key was deleted. Check ' +
   'whether the request took effect.';
-const IN_STEPS =
-  'runs in steps, which cannot be combined with own commits. ' +
-  'Give this route the rule atomic: true.';
+const WRITTEN_BEFORE_STEPS =
+  'has written before inSteps(), and each retry would repeat that. Write in a step, or before ' +
+  'this package runs.';
 
 /** @type {Facts} It frees a key that has no mark. */
 const NOT_RUN = { response: { status: 503 } };
+/** @type {Facts} It removes the claim at once, so that steps can open the key. */
+const LEFT_TO_STEPS = { response: { status: 503, temporary: true } };
 
 /** @param {any} error */
 const isBusy = (error) => BUSY.test(error.code) || error.cause instanceof NoReply;
@@ -60,6 +59,8 @@ const isBusy = (error) => BUSY.test(error.code) || error.cause instanceof NoRepl
 class OwnCommitsRequest {
   #parts;
   #opening;
+  /** It takes over if the handler turns out to run in steps. */
+  #inSteps;
   /** Whether the server may have committed a claim whose reply we have not got. */
   #isInDoubt = false;
   /** @type {Facts['response']} What the latest try of the close has told the server. */
@@ -76,6 +77,7 @@ class OwnCommitsRequest {
   constructor(parts, opening) {
     this.#parts = parts;
     this.#opening = { ...opening, attempt: randomUUID() };
+    this.#inSteps = new KeyedRequest(parts, opening);
   }
 
   /**
@@ -141,24 +143,74 @@ class OwnCommitsRequest {
    * @returns {Promise<Result>}
    */
   async #run(claim) {
-    const { shared, route, context, handler } = this.#parts;
+    const { route, context, handler } = this.#parts;
     const attempt = this.#attemptOf(claim);
     route.report('started');
     context.beginAttempt(undefined, claim);
     context.markEffect = () => attempt.markAlone();
-    context.beginSteps = () => Promise.reject(route.logged(route.error(IN_STEPS)));
+    context.beginSteps = () => this.#beginSteps(attempt, claim);
 
     const own = { idempotency: context.idempotency, attempt };
     const isUsed = () => attempt.isUsed || !context.hooks.isEmpty;
     const result = await scope.run(own, () => handler.respondUntouched(isUsed));
+    if (context.steps) {
+      attempt.onResponse(Promise.resolve());
+      return this.#inSteps.respondAfterSteps(result, context.steps);
+    }
     if (result === 'passed') {
       // The next handler claims this key again. A write that begins only now, as an ORM's may, is
       // like one of earlier middleware, and its mark would refuse that handler.
       attempt.stopWatching();
-    } else if (result.status < 400 && attempt.hasOpenWrites) {
-      route.warn(OPEN_WRITES);
+    } else if (reportedStatusOf(result) < 400 && attempt.openWrites.length > 0) {
+      this.#endAfterCommit(attempt, claim, { ...result, isSent: true });
+      return result;
     }
+    return this.#end(attempt, claim, result);
+  }
 
+  /**
+   * Gives the claim up, because each step opens the key in a transaction of its own.
+   * @param {Attempt} attempt
+   * @param {string} claim
+   */
+  async #beginSteps(attempt, claim) {
+    const { shared, route, context } = this.#parts;
+    if (context.steps) return;
+    if (attempt.hasMark || attempt.openWrites.length > 0)
+      throw route.logged(route.error(WRITTEN_BEFORE_STEPS));
+    const closing = { claim, ...LEFT_TO_STEPS };
+    await this.#withAttempts(() => shared.store.closeAttempt(shared.shortTransactions, closing));
+    attempt.stopWatching();
+    context.steps = this.#inSteps.newSteps();
+  }
+
+  /**
+   * Middleware may commit only when it has got the response, so the response leaves first, and is
+   * stored after that commit. If the transaction never ends, the key stays claimed, as after a
+   * crash, and nothing but its connection refers to this request.
+   * @param {Attempt} attempt
+   * @param {string} claim
+   * @param {Response} result
+   */
+  #endAfterCommit(attempt, claim, result) {
+    const { running } = this.#parts.shared;
+    const commits = Promise.all(attempt.openWrites.map((write) => write.hasCommitted()));
+    attempt.onResponse(Promise.resolve());
+    running.add(within(CLOSE_PATIENCE, commits));
+    commits.then((all) => {
+      const outcome = all.every(Boolean) ? result : { status: 500, headers: {}, isSent: true };
+      running.add(this.#end(attempt, claim, outcome));
+    });
+  }
+
+  /**
+   * Closes the key, and resolves with what the client should get.
+   * @param {Attempt} attempt
+   * @param {string} claim
+   * @param {Result} result
+   */
+  async #end(attempt, claim, result) {
+    const { shared } = this.#parts;
     const facts = this.#factsOf(result, attempt);
     this.#isSent = result !== 'passed' && Boolean(result.isSent);
     const closing = this.#close(attempt, claim, facts);
@@ -237,9 +289,8 @@ class OwnCommitsRequest {
     const { response, body } = factsOf(result, context.hasSecret, route.rules);
     if (result.isIncomplete) response.incomplete = true;
     if (attempt.sqlstates.size > 0) response.sqlstates = [...attempt.sqlstates];
-    // The mark would come too late for these, and a page or a redirect would leave the key free.
-    const hasLaterEffect = !context.hooks.isEmpty || attempt.hasOpenWrites;
-    if (result.status < 400 && hasLaterEffect) response.has_effect = true;
+    // The mark of a hook would come too late.
+    if (result.status < 400 && !context.hooks.isEmpty) response.has_effect = true;
     return { response, body };
   }
 

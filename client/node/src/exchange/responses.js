@@ -10,8 +10,6 @@ const { quoted } = require('../base/log.js');
 /** @typedef {import('../http/messages.js').Headers} Headers */
 /** @typedef {import('../http/messages.js').Response} Response */
 
-const JSON_MAX = 1e6;
-
 const WRONG_FORMAT =
   "has refused a key because of its format. To accept any key, set the option keyFormat to 'text'.";
 const UNKNOWN_OUTCOME =
@@ -24,7 +22,10 @@ const UNKNOWN_OUTCOME =
   'holds locks longer, and needs jobs and emails to wait for onCommit().';
 
 const PROBLEMS = {
-  validation_failed: { status: 400, detail: 'This operation needs the header Idempotency-Key.' },
+  unknown_principal: {
+    status: 401,
+    detail: 'This operation needs a user, to whom its Idempotency-Key can belong. Sign in first.',
+  },
   request_in_progress: {
     status: 409,
     detail:
@@ -34,12 +35,6 @@ const PROBLEMS = {
   content_too_large: {
     status: 413,
     detail: 'The body is too large for a request with an Idempotency-Key.',
-  },
-  outcome_unknown: {
-    status: 500,
-    detail:
-      'The connection to the database was lost during the commit. ' +
-      'Check whether the request took effect before you send it again.',
   },
   service_unavailable: { status: 503, detail: 'The server is busy. Retry later.' },
 };
@@ -217,38 +212,11 @@ const reportedStatusOf = (result) =>
   result === 'passed' || hidesException(result) ? 500 : result.status;
 
 /**
- * The headers that the server would add if the request had a key.
- * @param {Route} route
- * @param {Response} response
- */
-function headersWithoutKey(route, response) {
-  const { status, headers, body = '' } = response;
-  /** @type {Headers} */
-  const added = headers['cache-control'] ? {} : { 'Cache-Control': 'no-store' };
-  const isSmallJson = /json/.test(String(headers['content-type'])) && body.length <= JSON_MAX;
-  if (!isSmallJson) return added;
-  const { id, version } = documentOf(response) ?? {};
-  if (Number.isInteger(version) && !headers.etag) added.ETag = `"${version}"`;
-  const location = status === 201 && isUuid(id) && !headers.location && route.location;
-  if (location) added.Location = location.replaceAll('{resource_id}', id.toLowerCase());
-  return added;
-}
-
-/**
  * Such a page may be a form that is shown again, with a mistake to correct.
  * @param {Response} response
  */
 function isPageWithForm({ headers, body }) {
   return /^text\/html/.test(String(headers['content-type'])) && /<form\b/i.test(String(body));
-}
-
-/**
- * GraphQL reports with the status 200 that an operation has failed, or a part of it.
- * @param {Response} response
- */
-function isGraphqlFailure(response) {
-  const { errors, data } = documentOf(response) ?? {};
-  return data !== undefined && Array.isArray(errors) && errors.length > 0;
 }
 
 /**
@@ -358,9 +326,7 @@ module.exports = {
   contentTooLarge,
   documentOf,
   factsOf,
-  headersWithoutKey,
   hidesException,
-  isGraphqlFailure,
   isThrownSuccess,
   problem,
   reportedStatusOf,

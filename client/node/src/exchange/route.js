@@ -75,7 +75,7 @@ const TYPES = {
     fits: (value) => Array.isArray(value) && value.every(isPointer),
     form: "an array of JSON Pointers to fields, such as ['/card/cipher']",
   },
-  singleAttempt: FLAG,
+  singleAttempt: FLAG, // It has no effect, because every handler runs once.
   atomic: FLAG,
   temporaryStatuses: {
     fits: (value) => Array.isArray(value) && value.every(isErrorStatus),
@@ -213,6 +213,7 @@ class Route {
   get members() {
     const textOf = (/** @type {unknown} */ value) => value?.toString();
     return {
+      existing_handler: true,
       action: String(this.action),
       location: textOf(this.location),
       correlation_id: textOf(this.correlationId),
@@ -268,11 +269,6 @@ class Route {
     return error;
   }
 
-  /** The handler runs again, so the error of its last attempt does not decide the response. */
-  forgetFailure() {
-    this.#failure = undefined;
-  }
-
   /** @param {number} status */
   onResponse(status) {
     if (this.#failure) this.report('failed', { status, error: this.#failure });
@@ -286,7 +282,7 @@ class Route {
    * @param {{ status: number, detail: string, cause?: unknown }} facts
    */
   reportCase(text, { status, detail, cause = this.#failure }) {
-    this.forgetFailure();
+    this.#failure = undefined;
     if (cause && !isLogged(cause)) console.error('%s:', this.name, cause);
     const error = logError(new Error(`pg-idempotency: ${this.name}: ${text}`, { cause }));
     this.report('failed', { status, error, detail });

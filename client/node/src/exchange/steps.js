@@ -21,7 +21,7 @@ function refusalError({ status }) {
   return Object.assign(error, { status, statusCode: status, expose: true });
 }
 
-/** The steps of one run of a handler. */
+/** The steps of a handler. */
 class Steps {
   #parts;
   #keyed;
@@ -61,10 +61,7 @@ class Steps {
   async run(name, operation) {
     const { route, context } = this.#parts;
     this.#register(name);
-    /**
-     * The transaction of the last attempt that started the operation.
-     * @type {Transaction | undefined}
-     */
+    /** @type {Transaction | undefined} The transaction in which the operation has started. */
     let used;
     /** @type {Buffer | undefined} */
     let result;
@@ -175,5 +172,4 @@ const stepsWrapper = (idempotent, keyed) => (/** @type {AnyHandler} */ handler) 
 };
 
 exports.Steps = Steps;
-exports.refusalError = refusalError;
 exports.stepsWrapper = stepsWrapper;

@@ -25,6 +25,7 @@ const {
  * @property {string} [tenant]
  * @property {boolean} [guest]
  * @property {string} [ttl]
+ * @property {boolean} existing_handler
  * @property {string} action
  * @property {string} fingerprint
  * @property {string[]} [older_fingerprints]
@@ -330,15 +331,5 @@ class Store {
  */
 const undoes = ({ status = 200 }) => status >= 400;
 
-/**
- * Without a key, policies of row-level security get the principal from this statement.
- * @param {string} principal
- */
-const setPrincipal = (principal) => ({
-  text: "SELECT pg_catalog.set_config('app.principal', $1, true)",
-  values: [principal],
-});
-
 exports.Store = Store;
-exports.setPrincipal = setPrincipal;
 exports.undoes = undoes;

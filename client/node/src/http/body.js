@@ -19,7 +19,15 @@ const { BodyLimits } = require('./body_limits.js');
 const { BODY_MAX } = require('./held.js');
 const { olderFingerprintsOf } = require('./older.js');
 const { jsonOf, parsedForm, unsupportedBody } = require('./parsed.js');
-const { CHUNK_SIZE, FILE_MAX, Spool, chunksOf, tooLong, tooMuchText } = require('./spool.js');
+const {
+  CHUNK_SIZE,
+  ContentTooLarge,
+  FILE_MAX,
+  Spool,
+  chunksOf,
+  tooLong,
+  tooMuchText,
+} = require('./spool.js');
 const { coveredStream, isLarge, largeUploadOf } = require('./upload.js');
 
 /** @typedef {import('./messages.js').Request} Request */
@@ -226,15 +234,6 @@ const isPutBack = (stream) =>
   peeked.has(stream) && !stream.readableFlowing && !stream.readableEnded;
 
 /**
- * Whether the handler gets the body as a stream, which it can read only once.
- * @param {Request} request
- */
-function hasStream(request) {
-  const stream = request.raw ?? request;
-  return !isEmpty(request) && (isUnread(stream) || isPutBack(stream));
-}
-
-/**
  * Whether a parser has got to the end of the body. formidable reports its files at the last
  * boundary, which can be before the stream has ended.
  * @param {Request} request
@@ -349,11 +348,21 @@ async function decodedBodyOf({ headers }, sent) {
 async function fingerprintsOf(request, ignoredFields, limits = new BodyLimits()) {
   const sent = await sentBodyOf(request);
   const decoded = await decodedBodyOf(request, sent);
-  // The value of a parser is in memory already, and has passed the limit of that parser.
-  for (const body of [decoded, bytesIn(sent)]) {
-    if (!body) continue;
-    limits.checkJson(body);
-    await limits.checkForm(body, request.headers['content-type'] ?? '');
+  try {
+    // The value of a parser is in memory already, and has passed the limit of that parser.
+    for (const body of [decoded, bytesIn(sent)]) {
+      if (!body) continue;
+      limits.checkJson(body);
+      await limits.checkForm(body, request.headers['content-type'] ?? '');
+    }
+  } catch (error) {
+    // The body is too costly to parse, so a retry has to send the same bytes. But the boundary of
+    // an upload changes, and an ignored field must not reach the hash.
+    const covered = decoded ?? bytesIn(sent);
+    const needsParser = ignoredFields.length > 0 || isMultipart(request);
+    if (!(error instanceof ContentTooLarge) || needsParser || !Buffer.isBuffer(covered))
+      throw error;
+    return { fingerprint: hashOf({ ...targetOf(request.method, request.originalUrl), covered }) };
   }
   const [fingerprint, ...older] = new Set([
     ...(decoded ? await fingerprintsWith(request, decoded, ignoredFields) : []),
@@ -362,23 +371,9 @@ async function fingerprintsOf(request, ignoredFields, limits = new BodyLimits())
   return older.length > 0 ? { fingerprint, older_fingerprints: older } : { fingerprint };
 }
 
-/**
- * The parsed body as JSON, so that each attempt can get it as it was.
- * @param {Request} request
- */
-function snapshotOf(request) {
-  const { body, rawBody } = request;
-  // A parser of Fastify may hand on a stream as the body.
-  const isRaw = Buffer.isBuffer(body) || typeof Object(body).pipe === 'function';
-  const isValue = typeof body === 'object' && body !== null && !isRaw;
-  return isValue && !rawBody && !isMultipart(request) ? jsonOf(body) : undefined;
-}
-
 module.exports = {
   endBody,
   fingerprintsOf,
   hasOnlyParsedBody,
-  hasStream,
   keepReadable,
-  snapshotOf,
 };

@@ -8,18 +8,20 @@ const { ContentTooLarge, Spool, chunksOf } = require('./spool.js');
 const { isLarge, largeUploadOf, readUploadStream } = require('./upload.js');
 const { outlineOf } = require('../fingerprint/json_outline.js');
 
-const DEFAULT_VALUES = 3_000_000;
-const DEFAULTS = {
-  'names and values of JSON': DEFAULT_VALUES,
+const DEFAULT_VALUES = 100_000;
+/** The limits below are those of this many values, and scale with the option. */
+const SCALE = 3_000_000;
+const LIMITS = {
+  'names and values of JSON': SCALE,
   'bytes of JSON': BODY_MAX,
   'form fields': 300_000,
-  'escapes in a form': DEFAULT_VALUES,
+  'escapes in a form': SCALE,
   'bytes of part headers': 4 * 1024 ** 2,
   'bytes of text in a form': BODY_MAX,
 };
 const [AMPERSAND, PERCENT, PLUS, BRACKET] = Buffer.from('&%+[');
 
-/** @typedef {keyof typeof DEFAULTS} Unit */
+/** @typedef {keyof typeof LIMITS} Unit */
 
 /** Each check throws ContentTooLarge. */
 class BodyLimits {
@@ -80,7 +82,7 @@ class BodyLimits {
 
   /** @param {Unit} unit */
   #limitOf(unit) {
-    return Math.floor((DEFAULTS[unit] * this.#maxValues) / DEFAULT_VALUES);
+    return Math.floor((LIMITS[unit] * this.#maxValues) / SCALE);
   }
 }
 

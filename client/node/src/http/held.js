@@ -15,9 +15,6 @@ const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
 const BODY_MAX = 64 * 1024 * 1024;
 /** The milliseconds for which a request with a key waits for the end of a stream. */
 const STREAM_PATIENCE = 10_000;
-// Without a key, a stream pauses after this size until the commit. It is above the high-water mark
-// of a socket, so the event "drain" follows.
-const PAUSE_SIZE = 1024 * 1024;
 const STREAMED =
   'pg-idempotency: this response is a stream, and retries could not get it. ' +
   'Give this route the rule atomic: false.';
@@ -52,7 +49,6 @@ class HeldResponse {
   #response;
   #original;
   #intercepted;
-  #isKeyed;
   /** @type {Settlers | undefined} */
   #settle;
   /**
@@ -69,24 +65,18 @@ class HeldResponse {
   #size = 0;
   #hasEnded = false;
   #isTimeout = false;
-  /** Whether it is a stream without a key, which goes on while its transaction commits. */
-  #isFlowing = false;
-  /** Whether it is a stream with a key, which we do not collect any further. */
+  /** Whether it is a stream, which we do not collect any further. */
   #isRefused = false;
   #hasRefusedStream = false;
   #isReleased = false;
 
-  /**
-   * @param {NodeResponse} response
-   * @param {boolean} isKeyed without a key, a response may be a stream
-   */
-  constructor(response, isKeyed) {
+  /** @param {NodeResponse} response */
+  constructor(response) {
     const { end, write, writeHead, flushHeaders } = response;
     this.#response = response;
-    this.#isKeyed = isKeyed;
     this.outerCookies = cookiesIn(response.getHeaders());
     this.#original = { end, write, writeHead, flushHeaders };
-    this.#intercepted = new InterceptedResponse(response, isKeyed, {
+    this.#intercepted = new InterceptedResponse(response, {
       onBreak: (error) => this.#interrupt(error),
     });
     this.#hold();
@@ -124,7 +114,7 @@ class HeldResponse {
   expectErrorOfHandler() {
     this.#transaction = undefined;
     // The framework would end a response that has begun, which would commit it as a success.
-    if (this.#intercepted.hasHead && !this.#hasEnded && !this.#isFlowing) this.reset();
+    if (this.#intercepted.hasHead && !this.#hasEnded) this.reset();
   }
 
   reset() {
@@ -146,36 +136,12 @@ class HeldResponse {
     Object.assign(this.#response, this.#original);
   }
 
-  /**
-   * Sends the response. If the handler has begun a stream, that goes on.
-   * @param {Response} final
-   */
+  /** @param {Response} final */
   send(final) {
-    if (final.isStream) {
-      this.#sendStream(final);
-      return;
-    }
     this.release();
     this.#intercepted.send(final, this.#original.end);
     // The handler of a stream that has failed may go on.
-    if (this.#hasRefusedStream || this.#isFlowing) this.#response.write = () => false;
-  }
-
-  /**
-   * Middleware such as compression() has wrapped our methods, and needs its own for the rest. So
-   * they all stay, and ours pass each call on.
-   * @param {Response} final
-   */
-  #sendStream(final) {
-    const response = this.#response;
-    const { write, end, flushHeaders } = this.#original;
-    const chunks = this.#chunks.splice(0);
-    this.#isReleased = true;
-    this.#intercepted.release();
-    this.#intercepted.setHead(final);
-    for (const chunk of chunks) write.call(response, chunk);
-    if (this.#hasEnded) end.call(response);
-    else if (chunks.length === 0) flushHeaders.call(response);
+    if (this.#hasRefusedStream) this.#response.write = () => false;
   }
 
   #hold() {
@@ -195,7 +161,7 @@ class HeldResponse {
   #writeHead(status, ...rest) {
     const response = this.#response;
     if (this.#isReleased) return this.#original.writeHead.call(response, status, ...rest);
-    if (this.#isRefused || this.#isStale || this.#hasEnded) return response;
+    if (this.#isRefused || isStale() || this.#hasEnded) return response;
     this.#isTimeout ||= isTimeoutResponse(this.#transaction, status);
     this.#intercepted.takeHead(status, rest);
     return response;
@@ -209,33 +175,25 @@ class HeldResponse {
     const response = this.#response;
     // Middleware may have kept this method.
     if (this.#isReleased) return this.#original.write.call(response, chunk, ...rest);
-    if (this.#isRefused || this.#isStale || this.#hasEnded) return !this.#hasRefusedStream;
+    if (this.#isRefused || isStale() || this.#hasEnded) return !this.#hasRefusedStream;
     checkChunk(chunk);
     this.#intercepted.beginHead();
     // After the callback, the handler may fill its buffer again.
     this.#add(typeof chunk === 'string' ? chunk : Buffer.from(chunk), rest[0]);
     const callback = rest.find((argument) => typeof argument === 'function');
     if (callback) process.nextTick(callback);
-    if (this.#isKeyed) {
-      this.#intercepted.showHeadAsUnsent();
-      // Parts are collected. Middleware such as a session may write the body in that way.
-      if (this.#size > BODY_MAX || this.#hasEvents) this.#refuseStream();
-      return !this.#isRefused;
-    }
-    this.#flush();
-    return this.#size < PAUSE_SIZE || Boolean(this.#transaction?.waitsForHandler);
+    this.#intercepted.showHeadAsUnsent();
+    // Parts are collected. Middleware such as a session may write the body in that way.
+    if (this.#size > BODY_MAX || this.#hasEvents) this.#refuseStream();
+    return !this.#isRefused;
   }
 
   /** The client should get what there is. */
   #flush() {
     if (this.#isReleased) this.#original.flushHeaders.call(this.#response);
-    if (this.#isReleased || this.#isStale) return;
+    if (this.#isReleased || isStale()) return;
     this.#intercepted.beginHead();
-    if (!this.#isKeyed) {
-      this.#isFlowing = true;
-      this.#intercepted.showHeadAsSent();
-      this.#settle?.resolve({ status: this.#response.statusCode, headers: {}, isStream: true });
-    } else if (this.#hasEvents) {
+    if (this.#hasEvents) {
       this.#refuseStream();
     } else if (!this.#hasEnded) {
       this.#streamTimer ??= setTimeout(() => this.#refuseStream(), STREAM_PATIENCE);
@@ -267,7 +225,7 @@ class HeldResponse {
   #end(...args) {
     const response = this.#response;
     if (this.#isReleased && !this.#hasEnded) return this.#original.end.apply(response, args);
-    if (this.#isRefused || this.#isStale || this.#hasEnded) return response;
+    if (this.#isRefused || isStale() || this.#hasEnded) return response;
     const callback = args.find((argument) => typeof argument === 'function');
     const [chunk, encoding] = args.filter((argument) => typeof argument !== 'function');
     if (chunk) checkChunk(chunk);
@@ -277,12 +235,11 @@ class HeldResponse {
     this.#hasEnded = true;
     this.#stopStreamTimer();
     const body = this.#body;
-    if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), body))
-      response.removeHeader('etag');
+    if (isETagOfExpress(response.getHeader('etag'), body)) response.removeHeader('etag');
     const { hasDeniedHead } = this.#intercepted; // takeEnd() reads headersSent too
     this.#intercepted.takeEnd();
     const given = { status: response.statusCode, headers: this.#intercepted.addedHeaders, body };
-    if (this.#isTimeout && !this.#isFlowing) this.#transaction?.interrupt();
+    if (this.#isTimeout) this.#transaction?.interrupt();
     if (this.#settle) this.#settle.resolve({ ...given, hasDeniedHead });
     else if (canBeTimeout(given.status)) this.#early = given;
     return response;
@@ -295,11 +252,6 @@ class HeldResponse {
 
   get #hasEvents() {
     return /event-stream/.test(String(this.#response.getHeader('Content-Type')));
-  }
-
-  /** Whether somebody responds for an attempt that was given up. */
-  get #isStale() {
-    return !this.#isFlowing && isStale();
   }
 
   /**

@@ -71,15 +71,14 @@ class InterceptedResponse {
 
   /**
    * @param {NodeResponse} response
-   * @param {boolean} isKeyed if true, a client's hang-up is hidden from the handler
    * @param {Listeners} listeners
    */
-  constructor(response, isKeyed, { onBreak, onHangUp }) {
+  constructor(response, { onBreak, onHangUp }) {
     this.#response = response;
     this.#before = { statusCode: response.statusCode, headers: response.getHeaders() };
     this.#onBreak = onBreak;
     this.#watchDestroy();
-    if (isKeyed) this.#undoings.push(hideHangUp(response, onHangUp));
+    this.#undoings.push(hideHangUp(response, onHangUp));
   }
 
   /** The headers that the handler has set so far. */
@@ -158,25 +157,16 @@ class InterceptedResponse {
   }
 
   /**
-   * Sets the status and the headers that the client gets.
-   * @param {Response} final
-   */
-  setHead({ status, headers, isOurs }) {
-    const response = this.#response;
-    if (this.#lastHeaders) replaceHeaders(response, this.#lastHeaders);
-    response.statusCode = status;
-    setHeaders(response, isOurs ? withEarlierCookies(headers, this.#before.headers) : headers);
-  }
-
-  /**
    * Sends a whole response, after release().
    * @param {Response} final
    * @param {NodeResponse['end']} end the method that the response had before we held it back
    */
   send(final, end) {
     const response = this.#response;
-    const { body } = final;
-    this.setHead(final);
+    const { status, headers, body, isOurs } = final;
+    if (this.#lastHeaders) replaceHeaders(response, this.#lastHeaders);
+    response.statusCode = status;
+    setHeaders(response, isOurs ? withEarlierCookies(headers, this.#before.headers) : headers);
     // PostgreSQL may have reformatted a JSON body, so set its length again. A chunked body must not
     // have a length.
     const isChunked = response.hasHeader('Transfer-Encoding') || response.hasHeader('Trailer');

@@ -11,8 +11,6 @@ export interface Response {
   /** The headers of a handler have names in lower case. */
   headers: Headers;
   body?: Buffer | string;
-  /** It has begun, and the rest follows. Only without a key. */
-  isStream?: boolean;
   /** It is a stream that the client has got already. Only with own commits. */
   isSent?: boolean;
   /** Its body has broken off, is too long to be stored, or does not exist yet. */
@@ -56,7 +54,6 @@ export type Request = NodeRequest & {
   baseUrl?: string;
   params?: object;
   route?: { path?: unknown };
-  res?: { locals?: unknown };
   file?: unknown;
   files?: object;
 
@@ -69,7 +66,7 @@ export type Request = NodeRequest & {
    * Only on a stand-in for a request: the original arguments for option functions such as
    * principal(). They are the Request and the handler's first argument, or Koa's context alone.
    */
-  idempotencyOriginal?: [globalThis.Request, { locals?: unknown; var?: unknown }];
+  idempotencyOriginal?: [globalThis.Request, unknown];
 };
 
 export type ExpressRequest = Request & { url: string };

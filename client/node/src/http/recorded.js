@@ -145,7 +145,7 @@ class RecordedResponse {
     this.#response = response;
     this.outerCookies = cookiesIn(response.getHeaders());
     this.#original = { end, write, writeHead, flushHeaders };
-    this.#intercepted = new InterceptedResponse(response, true, {
+    this.#intercepted = new InterceptedResponse(response, {
       onBreak: () => this.#onBreak(),
       onHangUp: () => this.#onHangUp(),
     });

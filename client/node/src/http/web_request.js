@@ -128,6 +128,11 @@ class RequestBody {
     return isForm(this.#contentType);
   }
 
+  /** The name of the hidden field, as the bytes of this form would have it. */
+  get #nameOfField() {
+    return isUrlEncoded(this.#contentType) ? `${FIELD}=` : FIELD;
+  }
+
   /** Whether something has read it before us, and has not kept it. */
   get isGone() {
     return this.#request.bodyUsed && !this.#hono;
@@ -138,8 +143,7 @@ class RequestBody {
     if (this.#content || this.refusal) return this.#content;
     try {
       this.#content = await this.#read();
-      if (this.#content instanceof Spool) this.rewind();
-      await this.#limits.checkForm(this.#content, this.#contentType);
+      if (this.#content instanceof Spool) this.#redirectTo(this.#content);
     } catch (error) {
       if (!(error instanceof ContentTooLarge)) throw error;
       this.refusal = error;
@@ -154,8 +158,16 @@ class RequestBody {
   async fields(hasHeader) {
     const isWanted = hasHeader || this.#request.bodyUsed || (await this.#mayHaveField());
     const content = isWanted && (await this.content());
-    if (!content || this.refusal) return undefined;
+    if (!content) return undefined;
     const type = this.#contentType;
+    try {
+      await this.#limits.checkForm(content, type);
+    } catch (error) {
+      if (!(error instanceof ContentTooLarge)) throw error;
+      // The fingerprint can cover such a form as bytes, but we could not find its hidden key.
+      if (content instanceof Spool || content.includes(this.#nameOfField)) this.refusal = error;
+      return undefined;
+    }
     const isStreamed = content instanceof Spool || (isLarge(content) && boundaryOf(type));
     const form = isStreamed ? (await largeUploadOf(content, type))?.form : readForm(content, type);
     const fields = form?.fields ?? [];
@@ -167,11 +179,13 @@ class RequestBody {
     if (this.#content instanceof Spool) await this.#content.close();
   }
 
-  /** Lets the handler read it again. */
-  rewind() {
+  /**
+   * Lets the handler read the body from its temporary file.
+   * @param {Spool} spool
+   */
+  #redirectTo(spool) {
     const { url, method, headers } = this.#request;
-    const body = this.#content instanceof Spool ? streamOf(this.#content) : this.#content;
-    const copy = new Request(url, { method, headers, body, duplex: 'half' });
+    const copy = new Request(url, { method, headers, body: streamOf(spool), duplex: 'half' });
     for (const name of BODY_MEMBERS) {
       Object.defineProperty(this.#request, name, {
         configurable: true,
@@ -220,7 +234,7 @@ class RequestBody {
 
   /** Looks at the first 64 MB. An upload without a key may be too large for the memory. */
   async #mayHaveField() {
-    const sought = isUrlEncoded(this.#contentType) ? `${FIELD}=` : FIELD;
+    const sought = this.#nameOfField;
     let tail = '';
     let size = 0;
     try {

@@ -8,6 +8,11 @@
  * @property {(waits: boolean) => Promise<unknown>} alone marks in a transaction of its own
  * @property {number} mayWait the milliseconds for which a mark can wait for the key
  */
+/**
+ * @typedef {object} Write a transaction in which the handler may have written
+ * @property {() => boolean} isOpen
+ * @property {() => Promise<boolean>} hasCommitted waits for its end, so call it while it is open
+ */
 
 class Attempt {
   #mark;
@@ -31,12 +36,8 @@ class Attempt {
   hasMark = false;
   /** @type {Set<string>} Those of the statements that have failed while it was watched. */
   sqlstates = new Set();
-  /**
-   * The clients of others on which the handler has written. Each has a function that says whether
-   * the transaction of that write is still open.
-   * @type {Map<object, () => boolean>}
-   */
-  joinedWrites = new Map();
+  /** @type {Map<object, Write>} For each client, the latest transaction that may have written. */
+  writes = new Map();
 
   /** @param {Mark} mark */
   constructor(mark) {
@@ -51,9 +52,9 @@ class Attempt {
     return this.#closing !== undefined;
   }
 
-  /** Whether a write of the handler waits for a commit of earlier middleware. */
-  get hasOpenWrites() {
-    return [...this.joinedWrites.values()].some((isOpen) => isOpen());
+  /** The writes of the handler that still wait for a commit, such as that of earlier middleware. */
+  get openWrites() {
+    return [...this.writes.values()].filter(({ isOpen }) => isOpen());
   }
 
   /** The milliseconds for which a mark can wait for the key. */

@@ -97,13 +97,26 @@ class WatchedClient {
    * belongs to the attempt until it ends, but later ones do not, because other requests
    * may share the client.
    * @param {Attempt} attempt
+   */
+  #join(attempt) {
+    if (!attempt.isWatched || this.#attemptInTransaction) return;
+    this.#joined = { attempt, isOpen: this.#wire.followTransaction() };
+  }
+
+  /**
+   * Tells an attempt of the transaction in which a query of its handler may write.
+   * @param {Attempt} attempt
    * @param {Query} query
    */
-  #join(attempt, query) {
-    if (attempt.hasResponded && !attempt.isWatched) return;
-    const isOpen = this.#wire.followTransaction();
-    if (!this.#attemptInTransaction) this.#joined = { attempt, isOpen };
-    if (mayWrite(this.#wire.shapeOf(query))) attempt.joinedWrites.set(this, isOpen);
+  #noteWrite(attempt, query) {
+    const wire = this.#wire;
+    if (attempt.hasResponded || wire.status === 'idle' || !mayWrite(wire.shapeOf(query))) return;
+    const hasCommitted = async () => {
+      const result = await wire.nextEnd();
+      await this.#last; // by then, the attempt knows of a mark in that commit
+      return result;
+    };
+    attempt.writes.set(this, { isOpen: wire.followTransaction(), hasCommitted });
   }
 
   /**
@@ -120,7 +133,8 @@ class WatchedClient {
     const isLeftAlone = (!attempt && this.#pending === 0) || isEmpty;
     sender?.onWork();
     this.borrower?.onWork();
-    if (sender && sender !== this.borrower && !isEmpty) this.#join(sender, args);
+    if (sender && sender !== this.borrower) this.#join(sender);
+    if (sender && !isEmpty) this.#noteWrite(sender, args);
 
     if (isCursor(first)) {
       if (isLeftAlone) return this.#send(...args);

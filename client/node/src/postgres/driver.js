@@ -50,6 +50,7 @@ const GRACE = 5000;
 const BEHIND_QUERY =
   '. A query on which the application has given up may still be running. ' +
   'Set statement_timeout, so that PostgreSQL ends such queries.';
+const DROPS_PREPARED = ['DEALLOCATE ALL', 'DISCARD ALL'];
 // Several statements, or a COPY.
 const NEEDS_SIMPLE_PROTOCOL = /;\s*\S|\bfrom\s+stdin\b/i;
 
@@ -377,9 +378,10 @@ class Driver {
     const connection = connectionOf(client);
     this.client = client;
     connection.on('errorMessage', (/** @type {unknown} */ error) => this.#observer?.onError(error));
-    connection.on('commandComplete', (/** @type {{ text: string }} */ { text }) =>
-      this.#observer?.onCommand(text),
-    );
+    connection.on('commandComplete', (/** @type {{ text: string }} */ { text }) => {
+      if (DROPS_PREPARED.includes(text)) this.#prepared?.clear();
+      this.#observer?.onCommand(text);
+    });
     connection.prependListener('readyForQuery', (/** @type {{ status: string }} */ { status }) =>
       this.#observer?.onReady(status),
     );
@@ -480,6 +482,10 @@ class Wire {
   /** @type {Status | undefined} */
   #status;
   #endedTransactions = 0;
+  /** Whether the latest statement has failed, or was a rollback. */
+  #isUndone = false;
+  /** @type {PromiseWithResolvers<boolean> | undefined} See nextEnd(). */
+  #end;
 
   /**
    * @param {any} client
@@ -488,13 +494,30 @@ class Wire {
   constructor(client, send) {
     this.#client = client;
     this.#send = send;
-    connectionOf(client).prependListener(
-      'readyForQuery',
-      (/** @type {{ status: string }} */ { status }) => {
-        this.#status = STATUSES[status];
-        if (this.#status === 'idle') this.#endedTransactions++;
-      },
-    );
+    const connection = connectionOf(client);
+    connection.prependListener('readyForQuery', (/** @type {{ status: string }} */ { status }) => {
+      this.#status = STATUSES[status];
+      if (this.#status === 'idle') this.#onEnd(!this.#isUndone);
+    });
+    connection.on('commandComplete', (/** @type {{ text: string }} */ { text }) => {
+      this.#isUndone = text === 'ROLLBACK'; // also the tag of a COMMIT after an error
+    });
+    connection.on('errorMessage', () => (this.#isUndone = true));
+    connection.once('end', () => this.#end?.resolve(false));
+  }
+
+  /** @param {boolean} hasCommitted */
+  #onEnd(hasCommitted) {
+    this.#endedTransactions++;
+    this.#isUndone = false;
+    this.#end?.resolve(hasCommitted);
+    this.#end = undefined;
+  }
+
+  /** Resolves when the open transaction ends, with whether we have seen it commit. */
+  async nextEnd() {
+    if (this.isLost) return false;
+    return (this.#end ??= Promise.withResolvers()).promise;
   }
 
   /** It is unknown while a query runs, and for a moment after an error. */

@@ -35,8 +35,6 @@ class Connection {
   error;
   /** @type {any} The error with which the session has ended. */
   loss;
-  /** @type {number | undefined} When that error came, from performance.now(). */
-  lostAt;
   /** Whether the pool has to close it. */
   isSpoiled = false;
   /** @type {Set<string>} Those of all statements that have failed. */
@@ -44,11 +42,11 @@ class Connection {
 
   /**
    * @param {() => Promise<Loan>} take
-   * @param {Statement[]} start the statements that begin the transaction
+   * @param {string} begin the statement that begins the transaction
    */
-  constructor(take, start) {
+  constructor(take, begin) {
     this.#take = take;
-    this.#start = start;
+    this.#start = [{ text: begin }];
   }
 
   get isTaken() {
@@ -88,7 +86,6 @@ class Connection {
   /** @param {unknown} error */
   onLoss(error) {
     this.loss ??= error;
-    this.lostAt ??= performance.now();
   }
 
   /** @param {any} error */
@@ -223,7 +220,6 @@ class Connection {
     }
     // An earlier statement may have got no connection.
     this.loss = undefined;
-    this.lostAt = undefined;
     this.driver.attach(this);
   }
 

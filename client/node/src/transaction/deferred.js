@@ -13,8 +13,8 @@ const { mayCreateConstraint, setsConstraints } = require('../postgres/sql_text.j
  */
 
 /**
- * A request without a key and an excluded route work without our functions. The real COMMIT then
- * checks their constraints.
+ * The steps of an excluded route work without our functions. The real COMMIT then checks their
+ * constraints.
  * @type {Texts}
  */
 const WITHOUT_FUNCTIONS = { question: 'SELECT false' };

@@ -72,7 +72,7 @@ class Guard {
     this.#send = send;
   }
 
-  /** Without a key, the transaction of the request begins when the handler first needs it. */
+  /** On an excluded route, the transaction of a step begins when the handler first needs it. */
   async begin() {
     const session = this.#session;
     try {

@@ -27,8 +27,6 @@ const originals = new WeakMap();
 /** @type {WeakSet<Pool>} An ORM that used one of these would write outside of the transaction. */
 const poolsBehindProxy = new WeakSet();
 
-/** @type {WeakSet<Pool>} Their ORM remembers what it has saved, and a rollback does not tell it. */
-const poolsWithMemory = new WeakSet();
 /** @type {WeakSet<Pool>} */
 const poolsOfConnectedPrisma = new WeakSet();
 
@@ -207,5 +205,4 @@ module.exports = {
   originalOf,
   originals,
   poolsOfConnectedPrisma,
-  poolsWithMemory,
 };

@@ -51,11 +51,6 @@ class Scheduler {
     return Boolean(this.#running?.begins) || this.#waiting.some(({ job }) => job.begins);
   }
 
-  /** Whether a statement or a cursor of the handler is running or waiting. */
-  get hasStatement() {
-    return Boolean(this.#running?.link) || this.#waiting.some(({ job }) => job.link);
-  }
-
   /** @param {number} milliseconds */
   hasBeenQuiet(milliseconds) {
     return this.isEmpty && Date.now() - this.#lastUse >= milliseconds;

@@ -29,7 +29,7 @@ const QUERIES = /** @type {const} */ ({
   closing: 'wait', //      our last statements run
   ended: 'pool', //        the outcome is known
   stopped: 'refused', //   the handler has thrown, or the request has failed
-  abandoned: 'refused', // another attempt takes its place
+  abandoned: 'refused', // the client's retry takes its place
   interrupted: 'refused', // something else has responded for it. This state is final.
 });
 
@@ -56,14 +56,10 @@ class Transaction {
   /** Whether the handler has sent a query. */
   isUsed = false;
 
-  /**
-   * @param {import('./pool.js').Database} database
-   * @param {Statement[]} [first] statements that follow BEGIN
-   */
-  constructor({ pool, take, begin, checkStatements }, first = []) {
+  /** @param {import('./pool.js').Database} database */
+  constructor({ pool, take, begin, checkStatements }) {
     this.pool = pool;
-    const start = [{ text: begin }, ...first];
-    this.connection = new Connection(() => current.run(undefined, take), start);
+    this.connection = new Connection(() => current.run(undefined, take), begin);
     const session = new Session(this.connection);
     const deferred = new DeferredConstraints(checkStatements, session);
     const savepoints = new Savepoints(session, deferred);
@@ -107,11 +103,6 @@ class Transaction {
   /** Whether so many savepoints have written that other sessions of the server slow down. */
   get hasTooManySavepoints() {
     return this.#savepoints.hasOverflowed;
-  }
-
-  /** Whether it cannot commit before the handler has ended a transaction, a cursor or a query. */
-  get waitsForHandler() {
-    return this.#savepoints.hasTransaction || this.#scheduler.hasStatement;
   }
 
   /**
@@ -183,7 +174,7 @@ class Transaction {
     this.resume();
   }
 
-  /** Another attempt takes its place, and does all of its work again. */
+  /** The client's retry takes its place, and does all of its work again. */
   abandon() {
     this.#state = 'abandoned';
     this.#outcome.resolve(false);
@@ -374,7 +365,7 @@ class Transaction {
 /** Whether this code runs in a transaction of a request. */
 const isInside = () => current.getStore()?.queries === 'run';
 
-/** Whether it belongs to an attempt that was given up. */
+/** Whether it belongs to a handler that we have given up on. */
 const isStale = () => current.getStore()?.queries === 'refused';
 
 exports.Transaction = Transaction;

@@ -16,8 +16,8 @@ import { example } from '../manual.mjs';
 const original = new pg.Pool();
 after(() => original.end());
 const { pool, keyed } = idempotency(original, {
+  atomic: true,
   principal: () => principal,
-  transactionWithoutKey: false,
   onEvent() {},
 });
 

@@ -23,7 +23,6 @@ async function serve({ routes, hasMiddleware, first = () => {} } = {}) {
     principal: () => principal,
     routes,
     atomic: true,
-    transactionWithoutKey: true,
     onEvent() {},
   });
   const name = randomUUID();

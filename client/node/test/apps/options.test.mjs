@@ -67,7 +67,11 @@ const orms = {
 
 async function make(connect, options, ofPool) {
   const original = new pg.Pool({ max: 2, ...ofPool });
-  const { pool, keyed } = idempotency(original, { principal: () => principal, onEvent() {} });
+  const { pool, keyed } = idempotency(original, {
+    atomic: true,
+    principal: () => principal,
+    onEvent() {},
+  });
   const db = await connect(pool, options);
   toClose.push(db.close, () => original.end());
   const send = (handler) =>
@@ -165,7 +169,7 @@ test('the schema tools of MikroORM drop other tables, but not ours', async () =>
   const database = `mikro_${randomUUID().slice(0, 8)}`;
   await sqlRow(`CREATE DATABASE ${database}`);
   const original = new pg.Pool({ database });
-  const { pool } = idempotency(original, { principal: () => principal });
+  const { pool } = idempotency(original, { atomic: true, principal: () => principal });
   await install(pool);
   await pool.query('CREATE TABLE stray (); CREATE SCHEMA reports; CREATE TABLE reports.kept ()');
   const orm = await MikroORM.init(

@@ -18,7 +18,7 @@ const values = { roles: ['shop_admin'], ages: [1, 5], born: '2000-01-02' };
 
 function make(options, { isConnected = true, ofPool = {} } = {}) {
   const original = new pg.Pool({ max: 2, ...ofPool });
-  const { pool, keyed } = idempotency(original, { principal: () => principal });
+  const { pool, keyed } = idempotency(original, { atomic: true, principal: () => principal });
   const { PGHOST: host, PGDATABASE: database } = process.env;
   const db = new Sequelize({ dialect: 'postgres', host, database, logging: false, ...options });
   if (isConnected) connectSequelize(db, pool);

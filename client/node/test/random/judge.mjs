@@ -59,7 +59,7 @@ async function send(world, program, key) {
   const respond = program.mode === 'pair' ? run.respondUnderLock : run.respond;
   const wrap = program.mode === 'steps' ? inSteps : keyed;
   const POST = wrap(({ idempotency }) => respond.call(run, program, idempotency));
-  const headers = key ? { 'Idempotency-Key': key } : {};
+  const headers = { 'Idempotency-Key': key };
   let error;
   const response = await POST(new Request('http://shop.test/', { method: 'POST', headers })).catch(
     (thrown) => {
@@ -113,12 +113,12 @@ function judgeSuccess(plain, behind) {
 
 async function compare(world, program) {
   const plain = await runPlain(world, program);
-  const key = program.mode === 'no key' ? undefined : newKey();
+  const key = newKey();
   const behind = await send(world, program, key);
-  const isSuccess = behind.status < (key ? 304 : 400);
-  if (!isSuccess || !key) {
+  const isSuccess = behind.status < 304;
+  if (!isSuccess) {
     behind.rows = await rowsIn(world, TAKE);
-    return isSuccess ? judgeSuccess(plain, behind) : judgeFailure(program, plain, behind);
+    return judgeFailure(program, plain, behind);
   }
   behind.rows = await rowsIn(world, READ);
   const retry = await send(world, program, key);

@@ -46,7 +46,7 @@ async function openDatabase(database, constraint) {
   await observer.query(tablesWith(constraint));
   const newPool = () => new postgres.Pool({ database, max: 30, idleTimeoutMillis: 0 });
   const pool = newPool();
-  const made = idempotency(pool, { principal: () => 'random', onEvent() {} });
+  const made = idempotency(pool, { atomic: true, principal: () => 'random', onEvent() {} });
   const plainPool = newPool();
   return { observer, pool, made, plainPool, plainSettings: settingsFor(plainPool) };
 }

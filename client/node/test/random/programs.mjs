@@ -87,7 +87,7 @@ export function programsFor({ hasClients }) {
   const actions = listOf(top, 3);
   const response = weighted([9, successes], [1, failures]);
   return weighted(
-    [30, fc.record({ actions, response, mode: fc.constantFrom('key', 'key', 'key', 'no key') })],
+    [30, fc.record({ actions, response, mode: fc.constant('key') })],
     [3, fc.record({ actions, response: successes, mode: fc.constant('steps') })],
     [
       1,

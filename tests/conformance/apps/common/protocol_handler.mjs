@@ -24,11 +24,9 @@ const LISTED = { temporaryStatuses: [410, 423, 503], replayCookies: ['basket', '
 const ANY_KEY = {
   keyFormat: 'text',
   maxBodyValues: Number(process.env.MAX_BODY_VALUES ?? 3000),
-  atomic: false,
   routes: {
     '/any/own': { temporaryStatuses: [500] },
     '/any/plain': { atomic: true },
-    '/any/steps': { atomic: true },
   },
 };
 const OPTIONS = {
@@ -39,7 +37,7 @@ const OPTIONS = {
   known: { createPrincipals: false },
   ttl: { routes: { '/ttl': { ttl: '30 days' } } },
   ignore: { routes: { '/ignore': { ignoredFields: ['/sent_at'] } } },
-  steps: {},
+  steps: { keyRequired: true },
   listed: { routes: { '/listed': LISTED } },
   own: { routes: { '/own': { ...LISTED, atomic: false } } },
   own_ignore: { atomic: false, routes: { '/own_ignore': { ignoredFields: ['/sent_at'] } } },
@@ -84,7 +82,7 @@ export function routesWith(principal) {
       tenant,
       onEvent,
       action: () => `conformance.${name}`,
-      ...(expectsFailovers && { transactionWithoutKey: false }),
+      ...(!name.startsWith('any/') && { atomic: true }),
       ...options,
     }),
   }));
@@ -104,8 +102,35 @@ export async function prepareEarly(statement, response) {
     client.release();
   });
   await client.query(statement);
+  return poolOf(client);
+}
+
+/** @param {import('pg').PoolClient} client the only one that the pool lends */
+function poolOf(client) {
   const query = (...args) => client.query(...args);
   return { query, connect: async () => ({ query, release() {} }) };
+}
+
+/**
+ * Begins a transaction before the package runs. Resolves with a pool that lends only its client,
+ * and with the function that ends it, which resolves with whether the request has to fail.
+ * @param {string | undefined} ending the header Outer
+ */
+export async function beginOuter(ending) {
+  if (!ending) return undefined;
+  const client = await original.connect();
+  await client.query('BEGIN');
+  async function end() {
+    try {
+      await client.query(ending === 'commit' ? 'COMMIT' : 'ROLLBACK');
+      return ending !== 'commit';
+    } catch {
+      return true;
+    } finally {
+      client.release();
+    }
+  }
+  return { pool: poolOf(client), end };
 }
 
 /**

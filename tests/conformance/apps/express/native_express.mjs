@@ -8,6 +8,7 @@ import { PAGE, RULES, csvFile, isRefusal, lines, work } from '../common/native_h
 
 const { pool, idempotent } = idempotency(new pg.Pool(), {
   principal: (req) => req.headers.user ?? 'browser',
+  atomic: true,
   routes: RULES,
 });
 const tableOf = (name) => pgSchema('conformance').table(name, { name: text() });

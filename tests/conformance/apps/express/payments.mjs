@@ -54,6 +54,7 @@ async function startBank() {
 
 async function serve() {
   const { pool, idempotent, inSteps } = idempotency(new pg.Pool({ max: 10 }), {
+    atomic: true,
     principal: (req) => req.headers['x-user'],
     onEvent() {},
   });

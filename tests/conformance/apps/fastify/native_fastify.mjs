@@ -15,6 +15,7 @@ import {
 
 const { pool, fastify } = idempotency(new pg.Pool(), {
   principal: ({ headers }) => headers.user,
+  atomic: true,
   routes: RULES,
 });
 /** @returns {import('../common/native_handler.mjs').Orm} */

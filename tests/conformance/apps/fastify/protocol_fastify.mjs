@@ -4,6 +4,7 @@ import { parse } from 'node:querystring';
 import multipart from '@fastify/multipart';
 import Fastify from 'fastify';
 import {
+  beginOuter,
   groupHeaders,
   prepareEarly,
   routesWith,
@@ -21,8 +22,16 @@ app.addContentTypeParser(FORM, { parseAs: 'string' }, async (request, text) => p
 app.addContentTypeParser('*', { parseAs: 'buffer' }, async (request, bytes) => bytes);
 await app.register(multipart, { attachFieldsToBody: true, limits: { fileSize: 2 ** 23 } });
 app.addHook('preHandler', async (request, reply) => {
-  request.early = await prepareEarly(request.headers.prepare, reply.raw);
+  request.outer = await beginOuter(request.headers.outer);
+  request.early = request.outer?.pool ?? (await prepareEarly(request.headers.prepare, reply.raw));
 });
+
+/** This hook follows that of the package, so it gets the response from the package. */
+async function endOuter(request, reply, payload) {
+  if (!(await request.outer?.end())) return payload;
+  reply.code(500).removeHeader('Content-Length');
+  return '';
+}
 
 for (const route of routesWith((request) => request.headers.user)) {
   const respond = async (request, reply) => {
@@ -50,6 +59,7 @@ for (const route of routesWith((request) => request.headers.user)) {
       scope.addContentTypeParser('*', { parseAs: 'buffer' }, async (request, bytes) => bytes);
     }
     await scope.register(route.fastify);
+    if (route.name === 'own') scope.addHook('onSend', endOuter);
     scope.post(route.path, withSteps(route, respond));
   });
 }

@@ -15,6 +15,7 @@ import {
 
 const { pool, koa } = idempotency(new pg.Pool(), {
   principal: (ctx) => ctx.headers.user,
+  atomic: true,
   routes: RULES,
 });
 

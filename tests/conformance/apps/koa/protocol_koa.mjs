@@ -4,6 +4,7 @@ import { rm } from 'node:fs/promises';
 import Koa from 'koa';
 import { koaBody } from 'koa-body';
 import {
+  beginOuter,
   groupHeaders,
   prepareEarly,
   routesWith,
@@ -24,10 +25,12 @@ const parse = koaBody({
 });
 app.use((ctx, next) => (ctx.path.startsWith('/any/') ? next() : parse(ctx, next)));
 app.use(async (ctx, next) => {
-  ctx.state.early = await prepareEarly(ctx.headers.prepare, ctx.res);
+  const outer = await beginOuter(ctx.headers.outer);
+  ctx.state.early = outer?.pool ?? (await prepareEarly(ctx.headers.prepare, ctx.res));
   try {
     await next();
   } finally {
+    if (await outer?.end()) Object.assign(ctx, { status: 500, body: 'failed' });
     for (const file of Object.values(ctx.request.files ?? {}).flat()) await rm(file.filepath);
   }
 });

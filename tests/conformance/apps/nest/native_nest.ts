@@ -11,6 +11,7 @@ import { Declined, PAGE, RULES, Refused, csvFile, lines, work } from '../common/
 
 const { pool, interceptor } = idempotency(new pg.Pool(), {
   principal: (request: Request) => request.get('User'),
+  atomic: true,
   routes: RULES,
 });
 const entities = ['effects', 'customers'].map(

@@ -6,6 +6,7 @@ import { ATTACHMENT, PAGE, RULES, lines, withoutOrm, work } from '../common/nati
 
 export const native = idempotency(new pg.Pool(), {
   principal: (request) => request.headers.get('user'),
+  atomic: true,
   routes: RULES,
 });
 

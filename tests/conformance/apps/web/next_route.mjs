@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { notFound } from 'next/navigation';
 import {
+  beginOuter,
   prepareEarly,
   routesWith,
   runScript,
@@ -44,8 +45,11 @@ async function handle(request, { params }) {
   const { path } = await params;
   if (path[0] === 'native') return nativeHandler(request, path.at(-1));
   const response = globalThis.responses.get(request.headers.get('response-id'));
-  const early = await prepareEarly(request.headers.get('prepare'), response);
-  return handlers.get(path.join('/'))(request, { early, responded: once(response, 'close') });
+  const outer = await beginOuter(request.headers.get('outer'));
+  const early = outer?.pool ?? (await prepareEarly(request.headers.get('prepare'), response));
+  const responded = once(response, 'close');
+  const given = await handlers.get(path.join('/'))(request, { early, responded });
+  return (await outer?.end()) ? new Response(null, { status: 500 }) : given;
 }
 
 export { handle as GET, handle as POST, handle as PUT, handle as DELETE };

@@ -5,6 +5,7 @@ import { serve } from '@hono/node-server';
 import { Hono } from 'hono';
 import { HTTPException } from 'hono/http-exception';
 import {
+  beginOuter,
   prepareEarly,
   routesWith,
   runScript,
@@ -23,8 +24,10 @@ const app = new Hono().onError((error, c) => {
   return error instanceof Refused ? c.json({ code: 'refused' }, 409) : c.text(error.message, 500);
 });
 app.use(async (c, next) => {
-  c.set('early', await prepareEarly(c.req.header('prepare'), c.env.outgoing));
+  const outer = await beginOuter(c.req.header('outer'));
+  c.set('early', outer?.pool ?? (await prepareEarly(c.req.header('prepare'), c.env.outgoing)));
   await next();
+  if (await outer?.end()) c.res = new Response(null, { status: 500 });
   for (const name of ['Correlation-Id', 'Token'])
     if (c.req.header(name)) c.header(name, c.req.header(name));
 });
