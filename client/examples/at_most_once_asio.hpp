@@ -6,7 +6,7 @@
 //
 //     asio::io_context io;
 //     idempotency::Pool pool("dbname=shop");
-//     example::AsyncAtMostOnce once(pool, {.key_format = "text"});
+//     example::AsyncAtMostOnce once(pool);
 //
 // In the coroutine of a request, keep the arguments in variables, because GCC 12 can destroy a temporary lambda or
 // aggregate twice in a statement with co_await:
@@ -44,7 +44,6 @@
 #include <functional>
 #include <idempotency/at_most_once.hpp>
 #include <idempotency/own_commits_blocking.hpp>
-#include <limits>
 #include <optional>
 #include <string>
 #include <variant>
@@ -77,10 +76,9 @@ public:
           service_({.observer = options.observer,
                     .log_messages = options.log_messages,
                     .create_principals = options.create_principals,
-                    .atomic = false,
                     .header = options.header,
-                    .transaction_without_key = false,
-                    .key_format = options.key_format}),
+                    .key_format = options.key_format,
+                    .existing_handlers = true}),
           threads_(threads) {}
 
     /// Responds to one request, as AtMostOnce::handle does. It ignores Asio's cancellation, which would leave the key
@@ -95,7 +93,7 @@ public:
         if (is_draining_) {
             sender = shutting_down();
         }
-        adapt_to_existing_handler(operation, sender, request);
+        adapt_to_existing_handler(operation, request);
         own_commits::Exchange exchange(service_, std::move(operation), std::move(request));
         const auto executor = co_await asio::this_coro::executor;
 #if BOOST_VERSION >= 107700
@@ -135,9 +133,8 @@ private:
         return problem;
     }
 
-    /// Makes the key optional by default, allows a query string, and limits the body only if a key protects it.
-    void adapt_to_existing_handler(idempotency::Operation& operation, const Sender& sender,
-                                   const http::Request& request) const {
+    /// Makes the key optional by default, and allows a query string.
+    void adapt_to_existing_handler(idempotency::Operation& operation, const http::Request& request) const {
         if (service_.is_atomic(operation)) {
             throw idempotency::ProgramError("AsyncAtMostOnce has only own commits. Use Stage for this route.");
         }
@@ -146,11 +143,6 @@ private:
             const std::string& method = request.method;
             operation.keyed = method != "GET" && method != "HEAD" && method != "OPTIONS" && method != "TRACE";
             operation.key_required = false;
-        }
-        const auto* actor = std::get_if<idempotency::Actor>(&sender);
-        const bool has_user = actor != nullptr && actor->principal_id;
-        if (!operation.keyed || !has_user || !request.headers.get(service_.header())) {
-            operation.body_limit = std::numeric_limits<std::size_t>::max();
         }
     }
 

@@ -45,7 +45,7 @@ int main() {
     });
 
     idempotency::Pool pool("dbname=shop");
-    const idempotency::AtMostOnce once(pool, {.key_format = "text"});
+    const idempotency::AtMostOnce once(pool);
     const auto sender_of = [](const httplib::Request& request) {
         return idempotency::Actor::of(request.get_header_value("User"));  // your login
     };

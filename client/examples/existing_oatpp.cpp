@@ -188,7 +188,7 @@ public:
 int main() {
     oatpp::base::Environment::init();
     idempotency::Pool pool("dbname=shop");
-    const idempotency::AtMostOnce once(pool, {.key_format = "text"}, response_of_exception);
+    const idempotency::AtMostOnce once(pool, {}, response_of_exception);
 
     // This loop takes the place of router->addController(). Do not protect an endpoint with an endless stream.
     Orders orders;

@@ -157,7 +157,7 @@ void delete_orders(const Rest::Request& request, HeldResponse& response) {
 
 int main() {
     idempotency::Pool pool("dbname=shop");
-    const idempotency::AtMostOnce once(pool, {.key_format = "text"}, response_of_exception);
+    const idempotency::AtMostOnce once(pool, {}, response_of_exception);
 
     Rest::Router router;
     router.post("/orders", protect(once, {.action = "orders.create"}, post_order));

@@ -90,8 +90,7 @@ Response create_order(const Database& database, const Request& request) {
     if (request.body.empty()) {
         throw std::invalid_argument("Name an item.");
     }
-    const auto connection = database.borrow();
-    Work work(*connection);
+    Work work(database);
 #if PQXX_VERSION_MAJOR >= 8 || (PQXX_VERSION_MAJOR == 7 && PQXX_VERSION_MINOR >= 10)
     const pqxx::result rows =
         work.exec("INSERT INTO orders (item) VALUES ($1) RETURNING id", pqxx::params{request.body});
@@ -149,8 +148,7 @@ private:
 int main(int count, char** arguments) {
     const std::string conninfo = count > 1 ? arguments[1] : "";
     const auto borrow = [&conninfo] { return pqxx::connection(conninfo); };  // or ask your pool
-    // Handlers keep their own commits unless a route says otherwise, which is safe for code that you have not read.
-    const Database database(borrow, {.protocol = {.atomic = false, .key_format = "text"}});
+    const Database database(borrow);
 
     static std::atomic<bool> must_stop = false;
     std::signal(SIGTERM, [](int) { must_stop = true; });

@@ -14,6 +14,13 @@
 #include "response_checks.hpp"
 
 namespace idempotency::protocol {
+namespace {
+
+Problem content_too_large(const Operation& operation) {
+    return {413, "content_too_large", "The body can have at most " + std::to_string(operation.body_limit) + " bytes."};
+}
+
+}  // namespace
 
 bool is_safe(std::string_view method) {
     return method == "GET" || method == "HEAD" || method == "OPTIONS" || method == "TRACE";
@@ -57,9 +64,15 @@ std::optional<http::Response> Call::admit(const std::variant<Actor, Problem>& se
 
 /// @return the problem, if the request is refused
 std::optional<Problem> Call::find_key() {
-    if (http.body.size() > operation.body_limit) {
-        return Problem{413, "content_too_large",
-                       "The body can have at most " + std::to_string(operation.body_limit) + " bytes."};
+    const bool is_existing_handler = service->options.existing_handlers;
+    const bool is_above_limit = http.body.size() > operation.body_limit;
+    if (is_above_limit && !is_existing_handler) {
+        return content_too_large(operation);
+    }
+    const std::optional<std::string> header = key_of(http, service->header);
+    const bool requires_key = operation.in_steps || (operation.keyed && operation.key_required);
+    if (is_existing_handler && requires_key && header && !actor.principal_id) {
+        return refuse_key_without_user();
     }
     if (operation.in_steps && !actor.principal_id) {
         throw ProgramError("an operation in steps needs a principal. Refuse anonymous requests in authenticate.");
@@ -67,11 +80,9 @@ std::optional<Problem> Call::find_key() {
     if (!std::ranges::all_of(operation.temporary_statuses, [](int status) { return status >= 400 && status <= 599; })) {
         throw ProgramError("Operation::temporary_statuses can only have statuses from 400 to 599");
     }
-    const std::optional<std::string> header = key_of(http, service->header);
-    const bool wants_key = operation.in_steps || (operation.keyed && (header || operation.key_required));
-    if (!wants_key) {
-        // Warn only for a driver such as Stage, where it is easy to forget Operation::keyed. Our other drivers set
-        // transaction_without_key to false. They honour keys by default, so they ignore a key only on purpose.
+    if (!requires_key && !(operation.keyed && header)) {
+        // Warn only for a driver such as Stage, where it is easy to forget Operation::keyed. Our other drivers honour
+        // keys by default, so they ignore a key only on purpose.
         if (header && service->options.transaction_without_key && !is_safe(http.method)) {
             warn(
                 "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, "
@@ -89,12 +100,25 @@ std::optional<Problem> Call::find_key() {
         return Problem{400, "validation_failed", "A request with an Idempotency-Key cannot have a query."};
     }
     require_action(operation);
+    if (is_above_limit && !operation.ignored_fields.empty()) {  // only a parser can leave them out
+        return content_too_large(operation);
+    }
     key = header.value_or("");  // idempotency_open refuses an empty key
-    fingerprints_ = fingerprints_of(http, operation.ignored_fields);
+    fingerprints_ = is_above_limit ? fingerprints_of_bytes(http) : fingerprints_of(http, operation.ignored_fields);
     if (!operation.ignored_fields.empty()) {
         held_back_ = std::exchange(fingerprints_.older, {});
     }
     return std::nullopt;
+}
+
+/// The client relies on its key, which protects nothing without a user. So the handler must not run.
+Problem Call::refuse_key_without_user() const {
+    Problem problem{401, "unknown_principal", "A request with an Idempotency-Key has to be authenticated."};
+    report(Event::Kind::refused, problem.status, problem.code);
+    warn(
+        "a request got a 401, because this operation requires a key, and the sender is anonymous. Authenticate before"
+        " us, name a visitor with Actor::guest(id), or exclude the operation by clearing Operation::key_required.");
+    return problem;
 }
 
 store::Opening Call::opening() const {

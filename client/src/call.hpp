@@ -102,6 +102,7 @@ struct Call {
 
 private:
     std::optional<Problem> find_key();
+    [[nodiscard]] Problem refuse_key_without_user() const;
 
     Fingerprints fingerprints_;
     /// The older fingerprints of an operation with ignored fields, which we send only if the current one does not

@@ -12,8 +12,8 @@
 namespace idempotency {
 namespace {
 
-/// Returns the body of a multipart upload with its boundary removed, which is what a key of format 2 has hashed.
-/// Returns nothing for any other request.
+/// Returns the body of a multipart upload with its boundary removed, which a key of format 2 has hashed, and
+/// which stands for an upload that is too large to parse. Returns nothing for any other request.
 std::optional<std::string> without_boundary(const http::Request& request) {
     const std::string_view type = request.headers.get("Content-Type").value_or("");
     const std::size_t found = type.find("boundary=");
@@ -64,6 +64,12 @@ Fingerprints fingerprints_of(const http::Request& request, const std::vector<std
         add_older(request.body);
     }
     return fingerprints;
+}
+
+Fingerprints fingerprints_of_bytes(const http::Request& request) {
+    std::optional<std::string> upload = without_boundary(request);  // a retry has another boundary
+    const CoveredBody body{CoveredBody::Kind::bytes, upload ? *std::move(upload) : request.body};
+    return {to_hex(http_fingerprint(request.method, request.target, body)), {}};
 }
 
 }  // namespace idempotency

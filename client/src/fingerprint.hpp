@@ -20,4 +20,7 @@ struct Fingerprints {
 [[nodiscard]] Fingerprints fingerprints_of(const http::Request& request,
                                            const std::vector<std::string>& ignored_fields);
 
+/// The fingerprint of a request whose body is too large to parse.
+[[nodiscard]] Fingerprints fingerprints_of_bytes(const http::Request& request);
+
 }  // namespace idempotency

@@ -24,9 +24,10 @@ void tell(Observer* observer, Tell what) noexcept {
     }
 }
 
-Options with_texts(Options options, std::string_view header, std::string_view key_format) {
+Options completed(Options options, std::string_view header, std::string_view key_format) {
     options.header = header;
     options.key_format = key_format;
+    options.transaction_without_key &= !options.existing_handlers;
     return options;
 }
 
@@ -53,26 +54,14 @@ std::chrono::milliseconds Service::wait_limit() const {
 
 bool Service::is_atomic(const Operation& operation) const noexcept { return state_->is_atomic(operation); }
 
-void Service::warn_of_default_mode(const Operation& operation) const {
-    const bool has_chosen = operation.atomic.has_value() || operation.in_steps || !state_->options.atomic;
-    if (has_chosen || state_->has_warned_of_default_mode.test_and_set()) {
-        return;
-    }
-    state_->warn(
-        operation.action,
-        "a request with a key runs in one transaction by default. In code that was not written for this, events leave"
-        " before their rows, and an error response undoes a count of failed logins. Set the option atomic to false, and"
-        " Operation::atomic to true for each operation whose code you have read.");
-}
-
 Service::State::State(const Options& given, WallClock given_clock)
     : header(given.header),
       key_format(given.key_format),
-      options(with_texts(given, header, key_format)),
+      options(completed(given, header, key_format)),
       clock(std::move(given_clock)) {}
 
 bool Service::State::is_atomic(const Operation& operation) const noexcept {
-    return operation.atomic.value_or(options.atomic || operation.in_steps);
+    return operation.atomic.value_or(options.atomic.value_or(!options.existing_handlers) || operation.in_steps);
 }
 
 std::shared_ptr<const store::Installation> Service::State::installation() {

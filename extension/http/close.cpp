@@ -211,10 +211,9 @@ private:
         }
         const std::optional<std::string_view> replaced_draft = claim_.string("replaced_draft");
         // Most redirects follow a write, so they get the faster test, which also counts a write that was rolled back.
-        const bool has_effect =
-            given.has_effect || (given.is_redirect && !replaced_draft
-                                     ? effect::was_attempted(started_, schema_of(function_))
-                                     : has_written());
+        const bool has_effect = given.has_effect || (given.is_redirect && !replaced_draft
+                                                         ? effect::was_attempted(started_, schema_of(function_))
+                                                         : has_written());
         return labels::FormSuccess{given.status, claim_.boolean("by_script"), has_effect, replaced_draft};
     }
 

@@ -21,7 +21,8 @@ struct HandlerResponse {
     bool is_secret = false;
     bool has_effect = false;       ///< whether the handler had an effect outside of this transaction, such as a step
     bool is_final_anyway = false;  ///< set if idempotency_end_attempt says to store the response, whatever its status
-    /// Whether the handler was not written for a key, so that it may have an effect that we cannot see, such as an email.
+    /// Whether the handler was not written for a key, so that it may have an effect that we cannot see, such as an
+    /// email.
     bool is_of_existing_handler = false;
     /// Set for a success that follows a temporary error and has no effect. GraphQL reports errors in that way.
     bool reports_failure = false;

@@ -1,7 +1,7 @@
 // Labels, which are prefixes of the column action in idempotency_keys. "(header) " says that a client chose the row's
-// key, so that a step with the same key does not mistake the row for its own. "(draft) " is on the response to a preview,
-// an autosave or a rejected form, which a changed request with that key may replace.
-// sql/requests/labels.sql has the rules.
+// key, so that a step with the same key does not mistake the row for its own. "(draft) " is on the response to a
+// preview, an autosave or a rejected form, which a changed request with that key may replace. sql/requests/labels.sql
+// has the rules.
 #pragma once
 
 #include <optional>

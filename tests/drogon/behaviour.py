@@ -343,9 +343,12 @@ def timeout_of_the_pool_ends_each_wait_for_a_connection(t: Trial) -> None:
     t.expect_nothing_committed()
 
 
-def new_attempt_has_the_first_json_and_its_own_hooks(t: Trial) -> None:
-    kill = in_attempts(2, "SELECT pg_terminate_backend(pg_backend_pid())")
-    handler = script(COUNT, action("take", "sku"), hook(), sql(kill))
-    response = t.post_with_short_attempts(3, handler, body=b'{"sku": "A"}')
-    expect((response.status, response.json()), (201, ["A"]), "response")
-    t.expect_effects_after_hooks("hook")
+@test
+def custom_status_is_sent_and_decides_what_is_stored(t: Trial) -> None:
+    custom = [("Custom-Status", "yes")]
+    expect_fresh(t.post(script(write(), status=599), headers=custom), 599)
+    t.expect_nothing_committed()
+    first = t.post(script(write(), status=299), "/own", headers=custom)
+    expect_fresh(first, 299)
+    expect_replay(t.post(route="/own"), first)
+    t.expect_effects("order")

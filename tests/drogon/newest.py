@@ -82,11 +82,3 @@ def other_handlers_are_protected_beside_request_streams(t: Trial) -> None:
     expect_replay(t.post(body=b"[1]"), first)
     expect_fresh(t.post(body=b"[2]"), 422)
     expect(status_of_chunked(t, "/plain"), 422, "status of another body in chunks")
-
-
-def new_attempt_does_not_repeat_the_middlewares_before_ours(t: Trial) -> None:
-    handler = script(write(), sql(in_attempts(1, KILL_SESSION)), body=b"1")
-    response = t.post_with_short_attempts(2, handler, "/once")
-    expect((response.json(), response.header("Runs")), ({"data": 1}, "1"), "body and runs")
-    t.expect_attempts(2)
-    t.expect_effects("order")

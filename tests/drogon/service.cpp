@@ -133,9 +133,6 @@ struct Handler {
     void act_at_once(const std::string& verb, const std::string& text, const DbClientPtr& client) {
         if (verb == "send") {
             send(client, text);
-        } else if (verb == "take") {
-            results.append((*request->getJsonObject())[text]);
-            request->getJsonObject()->removeMember(text);
         } else if (verb == "hook") {
             idempotency::on_commit(request, [own = request, text] { send_with_retry(db(own), text); });
         } else if (verb == "key") {
@@ -148,9 +145,13 @@ struct Handler {
     }
 };
 
-HttpResponsePtr response_of(const Json::Value& script, const Json::Value& results) {
+HttpResponsePtr response_of(const Json::Value& script, const Json::Value& results, bool is_custom) {
     const HttpResponsePtr response = HttpResponse::newHttpResponse();
-    response->setStatusCode(static_cast<drogon::HttpStatusCode>(script["status"].asInt()));
+    if (!is_custom) {
+        response->setStatusCode(static_cast<drogon::HttpStatusCode>(script["status"].asInt()));
+    } else {
+        response->setCustomStatusCode(script["status"].asInt());
+    }
     Json::StreamWriterBuilder compact;
     compact["indentation"] = "";
     response->setBody(script["body"].isNull() ? Json::writeString(compact, results)
@@ -178,7 +179,7 @@ Task<HttpResponsePtr> run_script(HttpRequestPtr request) {
     }
     Handler handler{request};
     co_await handler.run(script["actions"], db(request));
-    co_return response_of(script, handler.results);
+    co_return response_of(script, handler.results, !request->getHeader("Custom-Status").empty());
 }
 
 drogon::AsyncTask run_later(HttpRequestPtr request) {
@@ -483,9 +484,9 @@ int main(int argc, char** argv) {
     add_routes_of_newest_drogon();
     set_exception_handler();
     const std::chrono::milliseconds deadline(std::stoi(argv[3]));
-    protect(Instance::usual, {.observer = &event_lines, .deadline = deadline});
-    protect(Instance::known_principals, {.deadline = deadline, .create_principals = false});
-    protect(Instance::any_key, {.deadline = deadline, .atomic = false, .key_format = "text"});
+    protect(Instance::usual, {.observer = &event_lines, .deadline = deadline, .atomic = true});
+    protect(Instance::known_principals, {.deadline = deadline, .create_principals = false, .atomic = true});
+    protect(Instance::any_key, {.deadline = deadline, .key_format = "text"});
     add_advices();
     app().registerBeginningAdvice([] {
         app().getLoop()->queueInLoop(

@@ -29,8 +29,8 @@ Test = tuple[str, Callable[[], None]]
 # After these rules, Drogon 1.9.0 aborts at its next reconnect, even without this library. So each
 # gets its own process.
 LOSE_A_CONNECTION = [
-    "killed_session_runs_again",
-    "session_killed_during_commit_runs_again",
+    "killed_session_gets_503_after_one_run",
+    "session_killed_during_commit_gets_503_after_one_run",
     "lost_reply_to_commit_gets_the_first_response",
     "hook_runs_after_a_lost_reply_to_commit",
     "secret_is_shown_after_a_lost_reply_to_commit",
@@ -90,7 +90,6 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
                 yield name, functools.partial(try_on, service, rule.test)
     kills = {name: RULES[name].test for name in LOSE_A_CONNECTION}
     ours = (
-        behaviour.new_attempt_has_the_first_json_and_its_own_hooks,
         own_commits.claim_survives_a_lost_reply_to_its_commit,
         own_commits.claim_survives_a_lost_end_of_its_transaction,
         own_commits.close_survives_a_lost_reply_to_its_commit,
@@ -131,8 +130,6 @@ def middlewares_and_streams(options: argparse.Namespace) -> Iterator[Test]:
     with running(*command, REQUEST_STREAMS="on") as service:
         for test in newest.TESTS:
             yield test.__name__, functools.partial(try_on, service, test)
-    test = newest.new_attempt_does_not_repeat_the_middlewares_before_ours
-    yield test.__name__, functools.partial(try_alone, test, *command, loses_connections=True)
 
 
 def messages(options: argparse.Namespace) -> Iterator[Test]:
@@ -142,7 +139,7 @@ def messages(options: argparse.Namespace) -> Iterator[Test]:
 
 def diff_of_the_page_protects_the_shop(t: Trial) -> None:
     def order() -> Response:
-        return t.start(route="/orders", body=b'{"name": "tea"}', key="order-1").final_response()
+        return t.start(route="/orders", body=b'{"name": "tea"}', key=t.key).final_response()
 
     first = order()
     expect_fresh(first)

@@ -119,12 +119,10 @@ TEST_F(AtMostOnceOnAsio, ReplaysAResponse) {
 }
 
 TEST_F(AtMostOnceOnAsio, LeavesARequestAloneUnlessItsKeyCounts) {
-    operation.body_limit = 1;
     Request read = request(key);
     read.method = "GET";
     EXPECT_EQ(send_one(read).status, 201);
     EXPECT_EQ(send_one(request("")).status, 201);
-    EXPECT_EQ(send_one(request(key)).status, 413);
     EXPECT_EQ(proxy.round_trips(), 0);
 }
 

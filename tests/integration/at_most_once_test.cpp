@@ -254,6 +254,30 @@ TEST_F(AtMostOnceTest, RulesOfTheOperationAreHonoured) {
     EXPECT_EQ(runs, 0);
 }
 
+TEST_F(AtMostOnceTest, BodyAboveTheLimitIsHashedAsBytes) {
+    operation.body_limit = 4;
+    const Response first = order(request(key, "[1, 2]"));
+    EXPECT_EQ(first.status, 201);
+    expect_same_response(first, order(request(key, "[1, 2]")));
+    EXPECT_EQ(code(order(request(key, "[1,2]"))), "idempotency_key_reuse");
+    EXPECT_EQ(runs, 1);
+}
+
+TEST_F(AtMostOnceTest, AnyTextIsAKey) {
+    const Response first = order(request("order-1"));
+    EXPECT_EQ(first.status, 201);
+    expect_same_response(first, order(request("order-1")));
+}
+
+TEST_F(AtMostOnceTest, RequiredKeyWithoutAUserIsRefused) {
+    operation.keyed = true;
+    actor = {};
+    EXPECT_EQ(code(order(request(key))), "unknown_principal");
+    EXPECT_EQ(runs, 0);
+    EXPECT_EQ(logged("Actor::guest"), 1);
+    EXPECT_EQ(order(request("")).status, 201);
+}
+
 TEST_F(AtMostOnceTest, OtherRulesAreRefusedByName) {
     const std::pair<std::string, Operation> refused[] = {{"action", {}},
                                                          {"statement", {.action = "a", .statement = "SELECT"}},

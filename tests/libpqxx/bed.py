@@ -20,11 +20,7 @@ PARENT = sql("INSERT INTO items VALUES (1)")
 def running_service(conninfo: str, log: Path, name: str = "test") -> Iterator[Target]:
     options = f"dbname={name} sslmode=disable gssencmode=disable"
     command = [os.environ["SERVICE"], f"{conninfo} {options}"]
-    # On a busy machine any attempt can take a second, and a lost connection would then be a 503.
-    environment = os.environ | {"ALL_ATTEMPTS_ARE_SHORT": "yes"}
-    with subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=log.open("a"), env=environment
-    ) as service:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log.open("a")) as service:
         assert service.stdout
         url = urllib.parse.urlsplit(service.stdout.readline().split()[-1].decode())
         database = psycopg.connect(dbname=name, autocommit=True)

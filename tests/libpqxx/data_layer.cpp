@@ -11,8 +11,8 @@ namespace {
 
 namespace libpqxx = idempotency::libpqxx;
 
-void write_order(pqxx::connection& connection) {
-    libpqxx::Work work(connection);
+void write_order(auto& connection_or_database) {
+    libpqxx::Work work(connection_or_database);
     work.exec("INSERT INTO conformance.effects VALUES ('order')");
     work.commit();
 }
@@ -21,9 +21,7 @@ void write_order(pqxx::connection& connection) {
 
 extern "C" {
 
-[[gnu::visibility("default")]] void write_with_database(const libpqxx::Database& database) {
-    write_order(*database.borrow());
-}
+[[gnu::visibility("default")]] void write_with_database(const libpqxx::Database& database) { write_order(database); }
 
 [[gnu::visibility("default")]] void write_with_connection(pqxx::connection& connection) { write_order(connection); }
 }

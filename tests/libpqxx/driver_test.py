@@ -87,6 +87,8 @@ def test_cut_at_any_message_has_one_effect(
         first = t.start(handler, route, key=key).final_response()
         has_cut = proxy.has_cut
         proxy.watch()
+        if has_cut and first.status == 503:
+            first = t.start(handler, route, key=key).final_response()
         assert (first.status, t.effects()) == (status, effects), message
         expect_replay(t.post(handler, route, key=key), first)
         if not has_cut:
@@ -135,10 +137,10 @@ def test_409_made_of_a_lack_of_memory_is_not_stored(t: Trial) -> None:
     expect_fresh(t.post())
 
 
-def test_409_made_of_a_deadlock_in_a_subtransaction_runs_again(t: Trial) -> None:
+def test_409_made_of_a_deadlock_in_a_subtransaction_becomes_a_503(t: Trial) -> None:
     inner = block("ignore", block("commit", sql(in_attempts(1, failure("40P01")))))
-    expect_fresh(t.post(script(block("commit", inner), status=409)), 409)
-    t.expect_attempts(2)
+    expect_fresh(t.post(script(block("commit", inner), status=409)), 503)
+    t.expect_attempts(1)
 
 
 def test_error_made_of_a_missing_connection_between_steps_is_not_stored(t: Trial) -> None:
@@ -148,9 +150,9 @@ def test_error_made_of_a_missing_connection_between_steps_is_not_stored(t: Trial
     t.expect_effects("order")
 
 
-def test_409_made_of_a_lost_connection_runs_again(t: Trial) -> None:
-    expect_fresh(t.post(script(action("catch", in_attempts(1, KILL_SESSION)), status=409)), 409)
-    t.expect_attempts(2)
+def test_409_made_of_a_lost_connection_becomes_a_503(t: Trial) -> None:
+    expect_fresh(t.post(script(action("catch", in_attempts(1, KILL_SESSION)), status=409)), 503)
+    t.expect_attempts(1)
 
 
 def test_statements_after_a_lost_connection_do_not_commit(t: Trial) -> None:
@@ -213,12 +215,32 @@ def test_streamed_response_is_not_collected_under_a_memory_cap(t: Trial, log: Pa
     expect_refusal(t, t.post(route="/stream", headers=MEMORY_CAP), log, "streamed")
 
 
-@pytest.mark.parametrize("route, content_type", [("/plain", "text/plain"), ("/required", UPLOAD)])
-def test_long_body_gets_413_under_a_memory_cap(t: Trial, route: str, content_type: str) -> None:
-    body = upload_of(70 * MEBIBYTE)
-    response = t.post(route=route, body=body, content_type=content_type, headers=MEMORY_CAP)
-    expect_problem(response, 413, "content_too_large")
+LONG_JSON = b"[" + b"0," * MEBIBYTE + b"0]"
+
+
+@pytest.mark.parametrize("route", ["/plain", "/own"])
+def test_long_body_is_hashed_as_bytes(t: Trial, route: str) -> None:
+    first = t.post(route=route, body=LONG_JSON)
+    expect_fresh(first)
+    expect_replay(t.post(route=route, body=LONG_JSON), first)
+    expect_fresh(t.post(route=route, body=LONG_JSON + b" "), 422)
+    t.expect_effects("order")
+
+
+def test_long_upload_is_replayed_where_a_key_is_required(t: Trial) -> None:
+    first = t.post(route="/required", body=upload_of(2 * MEBIBYTE), content_type=UPLOAD)
+    expect_fresh(first)
+    retry = t.post(route="/required", body=upload_of(2 * MEBIBYTE), content_type=UPLOAD)
+    expect_replay(retry, first)
+
+
+def test_long_body_with_ignored_fields_gets_413(t: Trial) -> None:
+    expect_problem(t.post(route="/ignore", body=LONG_JSON), 413, "content_too_large")
     t.expect_nothing_committed()
+
+
+def test_long_body_without_a_key_is_not_copied_under_a_memory_cap(t: Trial) -> None:
+    expect_fresh(t.post(route="/ignore", body=70 * MEBIBYTE * b"a", key="", headers=MEMORY_CAP))
 
 
 @pytest.mark.parametrize("route", ["/plain", "/own"])
@@ -318,8 +340,8 @@ def test_shared_library_writes_in_the_transaction_of_the_request(
     t: Trial, library: str, function: str
 ) -> None:
     handler = script(sql(in_attempts(1, failure("40P01"))))
+    expect_fresh(t.post(handler, headers=data_layer(library, function)), 503)
     expect_fresh(t.post(handler, headers=data_layer(library, function)))
-    t.expect_attempts(2)
     t.expect_effects("order")
     assert t.post(script(), key="", headers=data_layer(library, function)).status == 201
     t.expect_effects("order", "order")

@@ -144,10 +144,10 @@ def test_handle_does_not_throw_if_a_key_is_required(t: Trial, rules: str, handle
     assert handle(t, handler, rules).json()["status"] == 500
 
 
-def test_wrapped_loss_of_the_connection_gets_a_new_attempt(t: Trial) -> None:
+def test_wrapped_loss_of_the_connection_gets_a_503(t: Trial) -> None:
     handler = script(write(), action("wrap", in_attempts(1, KILL_SESSION)))
-    expect_fresh(t.post(handler, headers=BLAME_CLIENT))
-    t.expect_effects("order")
+    expect_fresh(t.post(handler, headers=BLAME_CLIENT), 503)
+    t.expect_nothing_committed()
 
 
 @pytest.mark.parametrize(

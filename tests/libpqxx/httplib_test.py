@@ -38,12 +38,10 @@ def test_handler_and_hooks_share_the_response(t: Trial, rules: str, key: str | N
 
 
 @pytest.mark.parametrize("when", [sql, at_commit], ids=["in_handler", "at_commit"])
-def test_new_attempt_starts_from_the_response_of_the_hook(t: Trial, when: Failing) -> None:
+def test_503_starts_from_the_response_of_the_hook(t: Trial, when: Failing) -> None:
     response = post(t, script(write(), when(in_attempts(1, failure("40001")))))
-    expect_fresh(response)
-    t.expect_attempts(2)
-    assert response.header("Seen") == SEEN
-    assert response.header("User-At-End") == "ann was served"
+    expect_fresh(response, 503)
+    assert (response.header("Trace"), response.header("Seen")) == ("first", None)
 
 
 @pytest.mark.parametrize("rules", GUARANTEES)

@@ -257,15 +257,24 @@ def test_write_on_a_connection_that_nobody_watches_is_reported(t: Trial, log: Pa
     assert "without a write" in log.read_text()
 
 
-def test_default_mode_is_reported_before_the_first_request(tmp_path: Path) -> None:
-    with running_service("user=service", tmp_path / "log"):
-        assert "Set the option atomic to false" in (tmp_path / "log").read_text()
+def test_statement_that_commits_by_itself_has_its_mark_before_it_runs(t: Trial) -> None:
+    with t.closed_gate():
+        call = t.start(script(block("nontransaction", GATE)), "/own")
+        t.wait_at_gate()
+        assert t.stored("response_status") == MARKED
+    expect_fresh(call.response())
 
 
-def test_statement_that_commits_by_itself_is_reported(t: Trial, log: Path) -> None:
-    index = sql("CREATE INDEX CONCURRENTLY ON pg_temp.scratch (n)")
-    statements = sql("CREATE TEMP TABLE scratch (n int)"), index, sql("DROP TABLE scratch")
-    expect_fresh(t.post(script(block("nontransaction", *statements)), "/own_secret"))
+def test_borrow_costs_one_round_trip(t: Trial, proxy: Proxy) -> None:
+    handler = script(block("nontransaction", write()))
+    t.post(handler, "/own", key=new_key())
+    proxy.watch()
+    expect_fresh(post(t, handler))
+    assert proxy.kinds.count(b"Z") == 4  # the claim, the mark, the statement and the end
+
+
+def test_commit_as_sql_is_reported(t: Trial, log: Path) -> None:
+    expect_fresh(t.post(script(block("commit", write(), sql("COMMIT"))), "/own_secret"))
     assert "call mark_effect() first" in log.read_text()
 
 

@@ -18,17 +18,24 @@ def prepares(t: Trial) -> bool:
     return bool(t.post(HAS_PREPARED, key=new_key()).json() == ["t"])
 
 
-@pytest.mark.parametrize(
-    "statement, attempts",
-    [("DEALLOCATE ALL", 1), ("DO $$ BEGIN EXECUTE 'DEALLOCATE ALL'; END $$", 2)],
-    ids=["seen", "hidden"],
-)
-def test_handler_can_drop_prepared_statements(t: Trial, statement: str, attempts: int) -> None:
-    t.post(script(sql(KILL_SESSION)), key=new_key())  # the next connection is a new one
+def prepare_a_new_connection(t: Trial) -> None:
+    t.post(script(sql(KILL_SESSION)), key=new_key())
     assert prepares(t)
-    expect_fresh(t.post(script(COUNT, sql(statement), write("after"))))
+
+
+def test_handler_can_drop_prepared_statements(t: Trial) -> None:
+    prepare_a_new_connection(t)
+    expect_fresh(t.post(script(COUNT, sql("DEALLOCATE ALL"), write("after"))))
     t.expect_effects("order", "after")
-    t.expect_attempts(attempts)
+    t.expect_attempts(1)
+
+
+def test_retry_succeeds_if_a_function_drops_prepared_statements(t: Trial) -> None:
+    prepare_a_new_connection(t)
+    handler = script(sql("DO $$ BEGIN EXECUTE 'DEALLOCATE ALL'; END $$"), write("after"))
+    expect_fresh(t.post(handler), 503)
+    expect_fresh(t.post(handler))
+    t.expect_effects("order", "after")
 
 
 def test_nothing_is_prepared_behind_pgbouncer(log: Path) -> None:

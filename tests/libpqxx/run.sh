@@ -63,6 +63,7 @@ test_that 'the service has survived' kill "$server"
 SERVICE=$work/service PROGRAMS=$programs python3 -m pytest --verbose -k "$chosen" "$here"/*_test.py || failed=1
 
 [ "$mode" = extension ] || exit 0
+sql test "SELECT FROM idempotency_configure('key_format', NULL)"
 cp "$here/shop.cpp" "$work/shop.cpp"
 tests/support/manual.py example libpqxx-shop >"$work/shop.diff"
 test_that 'the diff of the page applies' "$here/apply.py" "$work/shop.diff" "$work/shop.cpp"

@@ -16,7 +16,6 @@
 #include "../conformance/apps/cpp/script_bytes.hpp"
 #include "hooks.hpp"
 #include "pool.hpp"
-#include "src/retry.hpp"
 
 namespace {
 
@@ -109,6 +108,8 @@ class Script {
 public:
     Script(Borrow borrow, Pool& pool, const httplib::Request& request)
         : borrow_(std::move(borrow)), pool_(pool), request_(request) {}
+    Script(const libpqxx::Database& database, Pool& pool, const httplib::Request& request)
+        : borrow_([&database] { return database.borrow(); }), database_(&database), pool_(pool), request_(request) {}
 
     void respond(httplib::Response& response) {
         const json script = json::parse(request_.get_header_value("Script"));
@@ -140,22 +141,36 @@ private:
 
     std::shared_ptr<pqxx::connection> connection() { return held_ ? held_ : borrow_(); }
 
+    /// Calls the function with a new Work, which borrows its own connection if it can.
+    auto with_work(const auto& function) {
+        if constexpr (std::is_same_v<Work, libpqxx::Work>) {
+            if (database_ != nullptr && !held_) {
+                Work work(*database_);
+                return function(work);
+            }
+        }
+        const auto loan = connection();
+        Work work(*loan);
+        return function(work);
+    }
+
     pqxx::result execute(const std::string& sql, pqxx::transaction_base* transaction) {
         if (transaction != nullptr) {
             return transaction->exec(sql);
         }
-        const auto loan = connection();
-        try {
-            Work own(*loan);
-            const pqxx::result result = own.exec(sql);
-            own.commit();
-            return result;
-        } catch (const pqxx::sql_error& error) {
-            if (failover::is_tested() && error.sqlstate() == "25006") {
-                close_connection(*loan);
+        return with_work([&sql](Work& own) {
+            try {
+                const pqxx::result result = own.exec(sql);
+                own.commit();
+                return result;
+            } catch (const pqxx::sql_error& error) {
+                if (failover::is_tested() && error.sqlstate() == "25006") {
+                    own.abort();
+                    close_connection(static_cast<pqxx::connection&>(own.conn()));
+                }
+                throw;
             }
-            throw;
-        }
+        });
     }
 
     bool run_statement(const std::string& verb, const std::string& sql, pqxx::transaction_base* transaction) {
@@ -200,6 +215,10 @@ private:
     template <typename Transaction>
     void run_in(auto& parent, const json& actions, const std::string& end) {
         Transaction transaction(parent);
+        run_and_end(transaction, actions, end);
+    }
+
+    void run_and_end(pqxx::transaction_base& transaction, const json& actions, const std::string& end) {
         run(actions, &transaction);
         if (end == "commit") {
             transaction.commit();
@@ -213,7 +232,7 @@ private:
         if (is_transaction && transaction != nullptr) {
             run_in<pqxx::subtransaction>(dynamic_cast<pqxx::dbtransaction&>(*transaction), actions, verb);
         } else if (is_transaction || verb == "second") {
-            run_in<Work>(*connection(), actions, verb == "second" ? "commit" : verb);
+            with_work([&](Work& work) { run_and_end(work, actions, verb == "second" ? "commit" : verb); });
         } else if (verb == "nontransaction") {
             run_in<pqxx::nontransaction>(*connection(), actions, "commit");
         } else if (verb == "pqxx_work") {
@@ -239,7 +258,7 @@ private:
         return true;
     }
 
-    /// With own commits the handler borrows for its thread, because the library watches only such a connection.
+    /// With own commits the handler borrows for its thread, which marks the key.
     void run_later(const json& actions) {
         const auto loan = libpqxx::Database::context().has_own_commits() ? connection() : nullptr;
         LateWork::of_this_thread.emplace_back([loan, borrow = borrow_, &pool = pool_, actions] {
@@ -263,22 +282,18 @@ private:
     /// Catches every exception, as many handlers do.
     void try_to_connect() {
         try {
-            if (const auto loan = borrow_()) {
-                pqxx::nontransaction(*loan).exec("SHOW port");
-                return results_.push_back("connected");
-            }
+            execute("SHOW port", nullptr);
+            return results_.push_back("connected");
         } catch (const std::exception&) {}
         results_.push_back("no connection");
     }
 
     void run_other(const std::string& verb, const std::string& text, const json& actions) {
-        if (verb == "hold") {
-            held_ = borrow_();
+        if (verb == "hold") {  // with own commits, without the mark of Database::borrow
+            held_ = request_.path == "/own" ? pool_.borrow() : borrow_();
         } else if (verb == "shortage") {
             Shortage::of_this_thread = text;
             try_to_connect();
-        } else if (verb == "take") {
-            results_.push_back(json::parse(request_.body)[text]);
         } else if (verb == "mark") {
             libpqxx::Database::context().mark_effect();
         } else if (verb == "sleep") {
@@ -311,6 +326,7 @@ private:
     }
 
     Borrow borrow_;
+    const libpqxx::Database* database_ = nullptr;
     Pool& pool_;
     const httplib::Request& request_;
     json results_ = json::array();
@@ -346,7 +362,7 @@ idempotency::Operation operation(const std::string& name) {
             .ignored_fields = has_ignored ? std::vector<std::string>{"/sent_at"} : std::vector<std::string>{},
             .temporary_statuses = has_lists ? std::vector{410, 423, 503} : std::vector<int>{},
             .replay_cookies = has_lists ? std::vector<std::string>{"basket", "theme"} : std::vector<std::string>{},
-            .atomic = is_own ? std::optional(false) : std::nullopt};
+            .atomic = !is_own};
 }
 
 /// Calls the function of data_layer.cpp that the headers Library and Function name.
@@ -415,7 +431,7 @@ void add_route(httplib::Server& server, const std::string& name, const libpqxx::
         }
         const libpqxx::Database copy = database;
         const libpqxx::Database& lender = name == "copy" ? copy : database;
-        Script<libpqxx::Work>([&lender] { return lender.borrow(); }, pool, request).respond(response);
+        Script<libpqxx::Work>(lender, pool, request).respond(response);
         if (name == "stream") {  // it never ends
             response.set_chunked_content_provider("text/plain", [](auto, auto& sink) { return sink.write("A", 1); });
         }
@@ -449,7 +465,7 @@ httplib::Server::Handler without_adapter(const libpqxx::Database& database, Pool
         }
         const auto handler = [&] {
             httplib::Response own;
-            Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(own);
+            Script<libpqxx::Work>(database, pool, request).respond(own);
             return idempotency::http::Response{own.status, {}, own.body};
         };
         const idempotency::Operation rules = operation(request.get_header_value("Rules"));
@@ -474,9 +490,6 @@ void handle_exception(const httplib::Request& request, httplib::Response& respon
 }  // namespace
 
 int main(int, char** arguments) {
-    if (std::getenv("ALL_ATTEMPTS_ARE_SHORT") != nullptr) {
-        idempotency::retry::short_attempt = std::chrono::hours(1);
-    }
     Pool pool(arguments[1] + failover::tcp_timeouts(), 4);
     const Borrow borrow = [&pool] {
         const std::shared_ptr<pqxx::connection> early = EarlyConnection::of_this_thread;
@@ -492,7 +505,7 @@ int main(int, char** arguments) {
         database.set_database_timeout(*timeout);
     }
     const libpqxx::Database known(borrow, {.protocol = {.create_principals = false}});
-    const libpqxx::Database any(borrow, {.protocol = {.atomic = false, .key_format = "text"}});
+    const libpqxx::Database any(borrow, {.protocol = {.key_format = "text"}});
     const libpqxx::Database renamed(borrow, {.protocol = {.header = "X-Request-Key"}});
     const libpqxx::Database by_value([arguments] { return pqxx::connection(arguments[1]); });
     const libpqxx::Database by_address([arguments] {
@@ -531,7 +544,7 @@ int main(int, char** arguments) {
     };
     server.Post("/chosen",
                 libpqxx::HttplibRoutes(database, authenticate).protect(chosen, [&](auto& request, auto& response) {
-                    Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
+                    Script<libpqxx::Work>(database, pool, request).respond(response);
                 }));
     add_hooks(server);
     const auto optional = [chosen](const httplib::Request& request) {
@@ -542,7 +555,7 @@ int main(int, char** arguments) {
     server.Post("/hooked",
                 libpqxx::HttplibRoutes(database, authenticate).protect(optional, [&](auto& request, auto& response) {
                     use_hooks(request, response);
-                    Script<libpqxx::Work>([&database] { return database.borrow(); }, pool, request).respond(response);
+                    Script<libpqxx::Work>(database, pool, request).respond(response);
                 }));
     server.Post("/bare", [&](const httplib::Request& request, httplib::Response& response) {
         Script<pqxx::work>(borrow, pool, request).respond(response);

@@ -54,18 +54,5 @@ TEST_F(Advice, IgnoredKeyOfAWriteWarnsOnce) {
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("Operation::keyed")));
 }
 
-TEST_F(Advice, DefaultModeWarnsOncePerService) {
-    service.warn_of_default_mode({.action = "login"});
-    service.warn_of_default_mode({.action = "order"});
-    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("failed logins")));
-}
-
-TEST_F(Advice, ChosenModeNeedsNoWarning) {
-    service.warn_of_default_mode({.action = "order", .atomic = true});
-    service.warn_of_default_mode({.action = "pay", .in_steps = true});
-    Service({.observer = &log, .atomic = false}).warn_of_default_mode({.action = "login"});
-    EXPECT_THAT(log.warnings, ElementsAre());
-}
-
 }  // namespace
 }  // namespace exchange_test

@@ -91,6 +91,32 @@ TEST_F(DefaultDriver, FinishesAReplayWithoutAContext) {
     EXPECT_NO_THROW(retry.exchange.finish(context));
 }
 
+class ExistingHandlers : public ExchangeTest {
+protected:
+    ExistingHandlers() {
+        service = Service({.observer = &log, .existing_handlers = true});
+        operation.atomic = true;
+    }
+};
+
+TEST_F(ExistingHandlers, KeepTheirOwnCommitsByDefault) {
+    EXPECT_FALSE(service.is_atomic({.action = "plain"}));
+    EXPECT_TRUE(service.is_atomic({.action = "steps", .in_steps = true}));
+    EXPECT_TRUE(Service().is_atomic({.action = "plain"}));
+}
+
+TEST_F(ExistingHandlers, ConflictEndsTheRequestOnceTheHandlerHasRun) {
+    EXPECT_EQ(running().fails("40001"), "respond 503");
+}
+
+TEST_F(ExistingHandlers, ConflictBeforeTheHandlerGetsANewAttempt) { EXPECT_EQ(started().fails("40001"), "begin"); }
+
+TEST_F(ExistingHandlers, HandlerThatWasNotStartedGetsANewAttempt) {
+    Driven& one = running();
+    one.exchange.note_handler_not_started();
+    EXPECT_EQ(one.fails("55P03"), "begin");
+}
+
 class LeftAlone : public ExchangeTest {
 protected:
     LeftAlone() {

@@ -23,8 +23,10 @@ struct Operation {
     ///   header is optional whatever `key_required` says, and is ignored on GET, HEAD, OPTIONS and TRACE.
     bool keyed = false;
     bool key_required = true;  ///< whether a keyed operation refuses a request without the header
-    /// In bytes. A larger body gets a 413. The fingerprint can need about 35 times the size of a form in memory, and
-    /// 20 times that of JSON.
+    /// The most bytes of a body that we parse, which can need about 35 times the size of a form in memory, and 20 times
+    /// that of JSON. With Stage, a larger body gets a 413. With AtMostOnce, libpqxx and Drogon it is hashed as bytes,
+    /// so a retry has to send the same bytes. There it gets a 413 only if it has a key, and `ignored_fields` is not
+    /// empty.
     std::size_t body_limit = std::size_t{1024} * 1024;
     /// The Location header of the operation's 201 responses, e.g. "/api/v1/orders/{resource_id}". If this is empty,
     /// none is added.

@@ -97,12 +97,17 @@ public:
 
     /// Call it after any exception. Convert each database exception to an Error, with 08006 for a lost connection, and
     /// 08007 if COMMIT got no reply.
-    /// After a lost connection, a handler runs again only if its attempt has lasted less than a second.
+    /// After a lost connection, a handler runs again only if its attempt has lasted less than a second. With
+    /// Options::existing_handlers, it never does.
     [[nodiscard]] Next failed(std::exception_ptr exception);
 
     /// Says when a statement has failed, for a driver that needs some time to learn that the connection was lost. That
     /// delay then does not count for the length of the attempt. Call it before handled() or failed().
     void note_failure_time(Clock::time_point time) noexcept;
+
+    /// Says that the driver has not started the handler after Handle, and never will, so that a new attempt may run
+    /// even an existing handler. Call it before failed().
+    void note_handler_not_started() noexcept;
 
     /// Runs the handler's hooks if the handler's work has committed, and drops them otherwise. Call it after Respond.
     /// @param context the context of the handler's last run

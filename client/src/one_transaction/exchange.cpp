@@ -196,6 +196,10 @@ Next Exchange::Machine::handle() {
     if (was_cut_off_) {
         return give_up(std::make_exception_ptr(retry::CutOff()), true);
     }
+    if (needs_second_run()) {
+        return give_up(std::make_exception_ptr(Error("08006", "the handler's transaction has not committed")), true);
+    }
+    has_run_existing_handler = request->service->options.existing_handlers;
     if (step) {  // forget the hooks and steps that an earlier attempt has added
         step->hooks.resize(step->hooks_before);
         request->steps.forget_after(step->steps_before);
@@ -316,8 +320,8 @@ Next Exchange::Machine::close() {
     if (!request->operation.binary && !run_->is_secret && (succeeds() || is_final_error(response.status))) {
         require_text(response);
     }
-    // idempotency_close leaves the key free after an HTML page or a redirect if the handler had no effect. PostgreSQL
-    // sees only writes, so we report steps and hooks as an effect, to keep a retry from repeating them.
+    // idempotency_close does not spend the key after an HTML page or a redirect if the handler had no effect.
+    // PostgreSQL sees only writes, so we report steps and hooks as an effect, to keep a retry from repeating them.
     const bool has_steps = is_around_steps() && request->steps.count() > 0;
     const bool has_effect = has_steps || (run_->has_hooks && response.status < 400);
     Query query = store::close(*installation_, *claim_, response,

@@ -50,6 +50,7 @@ public:
     Clock::time_point deadline = Clock::time_point::max();
     std::optional<Clock::time_point> failed_at;  ///< when this attempt failed, if its driver has said so
     int attempt = 1;
+    bool has_run_existing_handler = false;
     bool has_committed = false;  ///< whether the handler's work has committed
     bool is_in_doubt = false;    ///< a COMMIT had no reply, and nobody knows its result yet
     // NOLINTEND(*-non-private-member-variables-in-classes)
@@ -97,6 +98,10 @@ private:
     void warn_of_surprises() const;
     [[nodiscard]] bool is_left_alone() const {
         return !request->key && !request->service->options.transaction_without_key;
+    }
+    /// Whether a new attempt could only run an existing handler again. Nobody can undo what it has changed in memory.
+    [[nodiscard]] bool needs_second_run() const {
+        return has_run_existing_handler && !is_in_doubt && !(run_ && run_->is_kept);
     }
     [[nodiscard]] bool is_around_steps() const { return request->operation.in_steps && !step; }
 

@@ -79,7 +79,7 @@ Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr
         return has_waited && sqlstate == store::key_is_not_new ? in_progress() : begin();
     }
     const bool has_attempts = attempt <= request->service->options.tx_retry_max && Clock::now() < deadline;
-    if (!is_ours || !may_run_again || !has_attempts) {
+    if (!is_ours || !may_run_again || !has_attempts || needs_second_run()) {
         return give_up(exception, retry::helps_later(error));
     }
     request->report_retry(error);

@@ -52,6 +52,8 @@ Next Exchange::failed(std::exception_ptr exception) { return machine_->failed(st
 
 void Exchange::note_failure_time(Clock::time_point time) noexcept { machine_->failed_at = time; }
 
+void Exchange::note_handler_not_started() noexcept { machine_->has_run_existing_handler = false; }
+
 void Exchange::finish(BasicContext& context, const std::function<void()>& after_each) {
     const Machine::Request& request = *machine_->request;
     std::vector<std::function<void()>>& hooks = context.calls_;

@@ -1,7 +1,6 @@
 // AtMostOnce: an exchange with own commits that marks first, driven in the thread of the request.
 #include "idempotency/at_most_once.hpp"
 
-#include <limits>
 #include <optional>
 #include <utility>
 
@@ -51,19 +50,13 @@ void require_supported(const Operation& operation) {
     }
 }
 
-/// Adapts an operation to a handler that was written without keys. A key is optional by default, a query string is
-/// allowed, and Operation::body_limit does not apply to a request without a key.
-Operation for_existing_handler(Operation operation, const std::variant<Actor, Problem>& sender,
-                               const http::Request& request, std::string_view header) {
+/// Adapts an operation to a handler that was written without keys: a key is optional by default, and a query string is
+/// allowed.
+Operation for_existing_handler(Operation operation, const http::Request& request) {
     operation.allows_query = true;
     if (!operation.keyed) {
         operation.keyed = !protocol::is_safe(request.method);
         operation.key_required = false;
-    }
-    const Actor* const actor = std::get_if<Actor>(&sender);
-    const bool key_counts = operation.keyed && request.headers.get(header) && actor != nullptr && actor->principal_id;
-    if (!key_counts) {
-        operation.body_limit = std::numeric_limits<std::size_t>::max();
     }
     return operation;
 }
@@ -119,10 +112,9 @@ AtMostOnce::State::State(own_commits::RunQuery run, bool is_binary, const AtMost
                .log_messages = options.log_messages,
                .create_principals = options.create_principals,
                .is_binary = is_binary,
-               .atomic = false,
                .header = options.header,
-               .transaction_without_key = false,
-               .key_format = options.key_format}) {}
+               .key_format = options.key_format,
+               .existing_handlers = true}) {}
 
 AtMostOnce::AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options) {
     if (!run_statement) {
@@ -153,8 +145,7 @@ http::Response AtMostOnce::handle(const Operation& operation, const std::variant
 http::Response AtMostOnce::handle(const Operation& operation, const std::variant<Actor, Problem>& sender,
                                   const http::Request& request,
                                   const std::function<http::Response(Context&)>& handler) const {
-    own_commits::Exchange exchange(state_->service, for_existing_handler(operation, sender, request, header()),
-                                   request);
+    own_commits::Exchange exchange(state_->service, for_existing_handler(operation, request), request);
     std::optional<Context> context;
     std::exception_ptr exception;
     const auto run_handler = [&](const own_commits::Handle& order) -> own_commits::Next {

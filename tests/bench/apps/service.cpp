@@ -99,8 +99,15 @@ template <typename Work>
 httplib::Server::Handler for_libpqxx(const Handler& handler, auto& pool) {
     return [&handler, &pool](const httplib::Request& request, httplib::Response& response) {
         const std::string sku = sku_of(request.body);
-        const auto connection = pool.borrow();
-        Work tx(*connection);
+        std::shared_ptr<pqxx::connection> connection;
+        std::optional<Work> work;
+        if constexpr (std::is_same_v<Work, pqxx::work>) {
+            connection = pool.borrow();
+            work.emplace(*connection);
+        } else {
+            work.emplace(pool);
+        }
+        Work& tx = *work;
         for (std::string sql : handler.statements) {
             tx.exec(sql.replace(sql.find("$1"), 2, tx.quote(sku)));
         }

@@ -257,7 +257,7 @@ AtMostOnce at_most_once_on(Pool& pool, const AtMostOnceOptions& options) {
 }
 
 httplib::Server::Handler serve_at_most_once(const std::string& route, const AtMostOnce& once, Pool& pool) {
-    const auto translate = [](const httplib::Request& request) { return detail::from_httplib(request, "", SIZE_MAX); };
+    const auto translate = [](const httplib::Request& request) { return detail::from_httplib(request, ""); };
     const auto on = [route, &once, translate](ConnectionSource& source) {
         return protect(
             once, operation_of(route), [translate](const auto& request) { return authenticate(translate(request)); },

@@ -6,12 +6,11 @@
 #include <httplib.h>
 
 #include <concepts>
-#include <cstddef>
 #include <functional>
 #include <utility>
 #include <variant>
 
-#include "detail/httplib/attempts.hpp"
+#include "detail/httplib/run.hpp"
 #include "detail/httplib/request.hpp"
 #include "detail/require_function.hpp"
 #include "idempotency/at_most_once.hpp"
@@ -43,33 +42,31 @@ template <typename Function>
                 handler(request, response, context);
             }
         };
-        detail::HttplibAttempts attempts(response);
+        detail::HttplibRun run(response);
         bool is_left_alone = false;
-        const auto run = [&](AtMostOnce::Context& context) {
+        const auto respond = [&](AtMostOnce::Context& context) {
             is_left_alone = !context.is_keyed();
             if (is_left_alone) {
                 call(context);
                 return http::Response{detail::status_of(response), {}, {}};
             }
-            attempts.begin();
+            run.begin();
             call(context);
             if (httplib_routes::is_streamed(response)) {
                 context.mark_streamed_response();
             }
-            return attempts.take();
+            return run.take();
         };
         detail::require_function(sender_of, "the sender_of function of protect()");
         const std::variant<Actor, Problem> sender = sender_of(request);
         if (std::holds_alternative<Actor>(sender)) {
             detail::require_function(handler, "the handler function of protect()");
         }
-        const std::size_t bytes_needed = request.has_header(once.header()) ? operation.body_limit : 0;
-        http::Response result =
-            once.handle(operation, sender, detail::from_httplib(request, once.header(), bytes_needed), run);
+        http::Response result = once.handle(operation, sender, detail::from_httplib(request, once.header()), respond);
         if (!is_left_alone) {
             // Ignore a Range header, because httplib could answer it with a 416 although the handler has run.
             const_cast<httplib::Request&>(request).ranges.clear();
-            attempts.send(std::move(result));
+            run.send(std::move(result));
         }
     };
 }

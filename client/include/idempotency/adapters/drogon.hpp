@@ -1,9 +1,6 @@
 // Idempotency-Key for a service on Drogon, with its own DbClient. Link idempotency::protocol. See docs/drogon.md.
 //
-//     idempotency::DrogonOptions options;
-//     options.service.atomic = false;  // your handlers keep their own commits
-//     idempotency::protect([](const HttpRequestPtr& request) { return idempotency::Actor::of(user_of(request)); },
-//                          options);
+//     idempotency::protect([](const HttpRequestPtr& request) { return idempotency::Actor::of(user_of(request)); });
 //
 // In a handler, idempotency::db(request) takes the place of app().getDbClient().
 #pragma once
@@ -31,8 +28,8 @@ namespace idempotency {
 
 /// Says who has sent a request. The function runs in the event loop, after the route's filters and your earlier
 /// advices, so it must not block.
-/// If it returns an Actor without a principal, the key has no effect. If it returns a Problem, the client gets that
-/// problem. An exception goes to Drogon's exception handler.
+/// If it returns an Actor without a principal, the key has no effect, or gets a 401 where it is required. If it returns
+/// a Problem, the client gets that problem. An exception goes to Drogon's exception handler.
 using DrogonSender = std::function<std::variant<Actor, Problem>(const drogon::HttpRequestPtr&)>;
 
 struct DrogonOptions {
@@ -49,16 +46,16 @@ struct DrogonOptions {
     /// The options of the protocol. Their deadline also ends a request whose handler never responds. With own commits,
     /// the deadline limits only our waits for a connection. If it passes during a commit, the client gets a 503, but
     /// the commit is not cancelled, and keeps its place in the pool until it returns.
-    /// Set the members one by one, as in the example above, because `.service = {.atomic = false}` replaces this whole
-    /// default, so you get no deadline unless you name one.
-    /// is_binary, commits_with_query and transaction_without_key are ignored.
+    /// Set the members one by one, because `.service = {.atomic = true}` replaces this whole default, so you get no
+    /// deadline unless you name one.
+    /// is_binary, commits_with_query, transaction_without_key and existing_handlers are ignored.
     protocol::Options service = {.deadline = std::chrono::seconds(30)};
 };
 
 #if IDEMPOTENCY_DROGON_HAS_MIDDLEWARES
 /// Name this middleware last among a route's filters and middlewares, so that the ones before it run only once for a
 /// keyed request. You still have to call protect().
-/// Without this middleware, the request passes through the route's filters and middlewares again for each attempt, so
+/// Without this middleware, the request passes through the route's filters and middlewares twice, so
 /// one that changes the request or writes a row does so twice. If one of them rejects the request on that second pass,
 /// the middlewares before it process the rejection twice, once for each pass.
 ///
@@ -78,8 +75,9 @@ class Mark;
 /// Call it before app().run(), and after you have registered your own advices: a replay skips the later ones.
 ///
 /// We store your handler's response. Your middlewares then change that response once, for the first request and for
-/// each replay. A handler's exception goes to Drogon's exception handler, whose error response rolls the request back.
-/// setClientMaxBodySize limits the body, and DrogonOptions::describe can set a lower Operation::body_limit.
+/// each replay. A handler's exception goes to Drogon's exception handler, whose error response rolls one transaction
+/// back. setClientMaxBodySize limits the body. To parse less than that, set Operation::body_limit in
+/// DrogonOptions::describe.
 /// @throws ProgramError if the option header is not a valid header name, or the option key_format is unknown
 inline void protect(DrogonSender sender, DrogonOptions options = {});
 
@@ -93,8 +91,7 @@ inline void protect(DrogonSender sender, DrogonOptions options = {});
 ///   trips. Inside a transaction it costs three. We reset your role before the commit, so deferred triggers run with
 ///   the role from before your SET ROLE.
 /// - The response waits for your open statements and transactions. Work that begins after you have responded waits for
-///   the commit and then uses the pool, or fails if the response was an error. If you call db() after you have
-///   responded, the handler may be running again, and you would get the client of that new attempt.
+///   the commit and then uses the pool, or fails if the response was an error.
 ///
 /// **With own commits:**
 /// - The handler can go on after a failed statement, and has no deadline. If a statement has failed and the key has no

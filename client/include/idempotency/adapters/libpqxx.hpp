@@ -23,9 +23,14 @@
 
 namespace idempotency::libpqxx {
 
-/// Use a Work like a pqxx::work, with the same constructors and exceptions. In a keyed request it is a savepoint, and
-/// its writes commit with the response. With own commits it is a real transaction, which marks the key if it has
-/// written. Anywhere else it is a pqxx::work.
+/// Use a Work like a pqxx::work, with the same constructors and exceptions. With own commits it is a real transaction,
+/// which marks the key if it has written. In one transaction it is a savepoint, and its writes commit with the
+/// response. Anywhere else it is a pqxx::work.
+///
+/// Prefer `Work tx(database)`, which borrows a connection for its lifetime, and throws pqxx::broken_connection if the
+/// pool has none. Unlike Database::borrow, it does not mark the key first, so a retry runs after a failure that has
+/// written nothing. Open no other transaction on its connection, because we would not see that.
+///
 /// Without commit(), it is rolled back. Functions can take it as a pqxx::dbtransaction& or a pqxx::transaction_base&.
 ///
 /// Like a pqxx::work, it asks for no isolation level. So it cannot replace a pqxx::transaction<serializable>, or one
@@ -35,7 +40,7 @@ namespace idempotency::libpqxx {
 /// Database::borrow, if the handler is between steps, or if another Work is open.
 class Work;
 
-/// The context of one run of a handler. Database::context returns it.
+/// The context of a handler. Database::context returns it.
 class Context : public BasicContext {
 public:
     /// The code of a step. It opens a libpqxx::Work for its statements, and returns the step's result as JSON.
@@ -45,7 +50,7 @@ public:
     /// the sender is anonymous. The handler's transactions are then real transactions.
     [[nodiscard]] bool is_keyed() const noexcept { return is_keyed_; }
 
-    /// Whether the request has a key, and its operation has atomic = false.
+    /// Whether the request has a key, and does not run in one transaction.
     [[nodiscard]] bool has_own_commits() const noexcept { return marker_ != nullptr; }
 
     /// Marks the key. Call it before an effect that the driver cannot see, such as a call to a bank. From then on no
@@ -109,13 +114,14 @@ struct Options {
 ///   and above that all other sessions read more slowly until the request ends.
 /// - With libpqxx 6, automatic reconnection is off during the request, and on after it.
 ///
-/// **With own commits**, each borrow() asks your pool, and the kind of transaction decides when the key gets its mark.
-/// - A Work that has written sets the mark in its commit, at no further round trip. If a retry has taken the key over,
-///   Work::commit throws pqxx::sql_error with IK008. If a transaction that is not a Work meets such a takeover, we shut
-///   down the connection's socket, so that nothing commits without a mark.
-/// - A pqxx::work or another transaction of libpqxx sets the mark right after its BEGIN, even if it only reads.
-/// - For a statement in a pqxx::nontransaction, or COMMIT as SQL, the mark comes after the write, and the log warns
-///   you. A crash in between lets a retry repeat the write, so call Context::mark_effect first.
+/// **With own commits**, which is the default, each connection comes from your pool.
+/// - borrow() commits the mark before it returns, because we cannot know what you will do with the connection.
+/// - `Work tx(database)` sets the mark in its commit if it has written, at no further round trip. If a retry has taken
+///   the key over, Work::commit throws pqxx::sql_error with IK008.
+/// - If you send COMMIT as SQL in such a Work, the mark comes after the write, and the log warns you. A crash in
+/// between
+///   lets a retry repeat the write, so call Context::mark_effect first.
+/// - We see only the handler's thread. For another thread, call borrow() in the handler and pass the connection on.
 /// - A mark that is not part of a commit uses one further connection per Database, which is opened with the parameters
 ///   of your connections. Its login role needs USAGE on the schema of our functions.
 ///
@@ -130,7 +136,8 @@ struct Options {
 ///
 /// **Your data layer can be a shared library**, even with hidden visibility. If you load it with dlopen, link your
 /// program with -rdynamic. Without that flag, or if a version script hides our variables, that library has to call
-/// borrow() before it opens a Work or asks for the context. Otherwise a keyed request gets a 500.
+/// borrow() or open `Work tx(database)` before it opens another Work or asks for the context. Otherwise a keyed request
+/// gets a 500.
 class Database {
 public:
     using Handler = std::function<http::Response()>;
@@ -155,10 +162,11 @@ public:
         : Database(std::move(options), detail::borrow_with(std::move(borrow))) {}
 
     /// Returns a connection for the calling thread. During a keyed request that runs in one transaction, you get the
-    /// connection of that transaction. Anywhere else you get a connection from your pool.
+    /// connection of that transaction. Anywhere else you get a connection from your pool. With own commits, this marks
+    /// the key, as Context::mark_effect does.
     /// If the pool has no connection and the handler then responds with an error, the response is not stored, so the
     /// retry runs. With own commits, not even a success is stored in that case, unless a write has marked the key.
-    /// @throws what your pool throws, and ProgramError while a Work of a keyed request is open
+    /// @throws what your pool or Context::mark_effect throws, and in one transaction ProgramError while a Work is open
     [[nodiscard]] std::shared_ptr<pqxx::connection> borrow() const;
 
     /// How long we wait for the reply to a statement of ours, besides the wait for a key. After that, we close the
@@ -178,9 +186,8 @@ public:
     /// @throws ProgramError if no handler runs in this thread
     [[nodiscard]] static Context& context();
 
-    /// Runs the handler for a new key, and returns the stored response for a retry. Unless the handler has own commits,
-    /// it runs again in a new transaction after a conflict, or if the connection was lost in the attempt's first
-    /// second.
+    /// Runs the handler for a new key, and returns the stored response for a retry. The handler runs at most once
+    /// per call. In one transaction, a conflict or a lost connection gives a 503 with Retry-After.
     /// Without a key, handle() calls the handler once, and sends no SQL of its own.
     /// With a key, the response gets a Correlation-Id. A stored response gets Cache-Control: no-store by default.
     /// @param operation needs only an action. Without `keyed`, a key is optional, and has no effect on GET, HEAD,
@@ -194,12 +201,14 @@ public:
 
 private:
     friend class HttplibRoutes;
+    friend class Work;
     class Driver;
     class OwnCommitsDriver;
     struct State;
 
     Database(Options options, detail::Borrow borrow);
 
+    [[nodiscard]] std::shared_ptr<pqxx::connection> borrow_unmarked() const;
     [[nodiscard]] std::chrono::milliseconds reply_timeout() const;
     [[nodiscard]] std::chrono::milliseconds commit_timeout() const;
 

@@ -16,7 +16,7 @@
 #include <variant>
 #include <vector>
 
-#include "detail/httplib/attempts.hpp"
+#include "detail/httplib/run.hpp"
 #include "detail/httplib/request.hpp"
 #include "detail/require_function.hpp"
 #include "libpqxx.hpp"
@@ -27,7 +27,7 @@ namespace idempotency::libpqxx {
 /// your routes and the limits of your server do not change.
 ///
 /// Your handler gets the response as httplib and your pre-routing handler have prepared it, with their headers and
-/// user_data. A new attempt starts from that state again. Only the headers that your handler adds or changes are
+/// user_data. Only the headers that your handler adds or changes are
 /// stored, because the pre-routing handler runs for a retry too. So if your handler removes one of the prepared
 /// headers, a replay still has that header.
 class HttplibRoutes {
@@ -49,7 +49,6 @@ public:
     /// @param operation as for Database::handle. Its body_limit applies to an upload only if the operation requires a
     /// key, so limit uploads with set_payload_max_length.
     [[nodiscard]] httplib::Server::Handler protect(Operation operation, httplib::Server::Handler handler) const {
-        database_->service_.warn_of_default_mode(operation);
         return [routes = *this, operation = std::move(operation), handler = std::move(handler)](
                    const httplib::Request& request, httplib::Response& response) {
             routes.handle(Database::with_key(operation, request.method), handler, request, response);
@@ -75,15 +74,13 @@ private:
     void handle(Operation operation, const httplib::Server::Handler& handler, const httplib::Request& request,
                 httplib::Response& response) const {
         idempotency::detail::require_function(authenticate_, "the authenticate function of libpqxx::HttplibRoutes");
-        // httplib keeps no raw body of an upload, so our limit never applies to an upload without a key. Adding a key
-        // must not make the same upload fail.
+        // httplib has parsed the upload already, so its parts count whatever their size is.
         if (request.is_multipart_form_data() && !requires_key(operation)) {
             operation.body_limit = std::numeric_limits<std::size_t>::max();
         }
         bool is_untouched = false;
-        idempotency::detail::HttplibAttempts attempts(response);
-        const http::Request translated =
-            idempotency::detail::from_httplib(request, database_->header(), operation.body_limit);
+        idempotency::detail::HttplibRun run(response);
+        const http::Request translated = idempotency::detail::from_httplib(request, database_->header());
         http::Response result = database_->respond_or_throw(operation, authenticate_(request), translated, [&] {
             idempotency::detail::require_function(handler, "the handler function of libpqxx::HttplibRoutes::protect");
             is_untouched = !Database::context().is_keyed();
@@ -91,26 +88,26 @@ private:
                 handler(request, response);
                 return http::Response{idempotency::detail::status_of(response), {}, {}};
             }
-            attempts.begin();
+            run.begin();
             handler(request, response);
             if (httplib_routes::is_streamed(response)) {
-                mark_stream(attempts);
+                mark_stream(run);
             }
-            return attempts.take();
+            return run.take();
         });
         if (is_untouched) {
             return;
         }
         // Ignore a Range header, because httplib could answer it with a 416 although the handler has run.
         const_cast<httplib::Request&>(request).ranges.clear();
-        attempts.send(std::move(result));
+        run.send(std::move(result));
     }
 
-    static void mark_stream(idempotency::detail::HttplibAttempts& attempts) {
+    static void mark_stream(idempotency::detail::HttplibRun& run) {
         try {
             Database::context().mark_streamed_response();
         } catch (...) {
-            attempts.discard();  // otherwise httplib would send the stream with the error response
+            run.discard();  // otherwise httplib would send the stream with the error response
             throw;
         }
     }

@@ -16,15 +16,11 @@
 
 namespace idempotency::on_drogon {
 
-/// Runs before each handler, and once more for each run of the handler of a keyed request.
+/// Runs before each handler, and once more when the handler of a keyed request is to run.
 class Advice {
 public:
     Advice(DrogonSender sender, DrogonOptions options)
-        : sender_(std::move(sender)), options_(std::move(options)), service_(for_our_drivers(options_.service)) {
-        if (!options_.describe) {  // with describe, each operation can still choose its mode
-            service_.warn_of_default_mode({.action = "idempotency::protect"});
-        }
-    }
+        : sender_(std::move(sender)), options_(std::move(options)), service_(for_our_drivers(options_.service)) {}
 
     void operator()(const drogon::HttpRequestPtr& request, drogon::AdviceCallback&& send,
                     drogon::AdviceChainCallback&& pass) const {
@@ -44,7 +40,6 @@ public:
         if (!keyed) {
             return pass();
         }
-        service_.warn_of_default_mode(keyed->operation);
         if (service_.is_atomic(keyed->operation)) {
             start<protocol::Exchange, Driver>(*keyed, request, std::move(send), pass);
         } else {
@@ -63,7 +58,7 @@ private:
     static protocol::Options for_our_drivers(protocol::Options options) {
         options.is_binary = false;
         options.commits_with_query = false;
-        options.transaction_without_key = false;
+        options.existing_handlers = true;
         return options;
     }
 

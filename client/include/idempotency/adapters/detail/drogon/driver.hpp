@@ -155,7 +155,6 @@ private:
         if (loan_) {
             loan_->end(false);
         }
-        original_.reset();
         loan_ =
             std::make_shared<Loan>(pool_, link_, exchange_, [this, resume = resumer()](const Loan::Outcome& outcome) {
                 resume([this, outcome] { return handled(outcome); });
@@ -177,6 +176,7 @@ private:
         pause_ = after(seconds, [this, is_decided] {
             if (!is_decided->exchange(true)) {
                 BlockedLoops::add(request_.loop());
+                exchange_->note_handler_not_started();
                 go([]() -> protocol::Next { throw Error("55P03", "the event loop of the request is blocked"); });
             }
         });
@@ -189,7 +189,7 @@ private:
         }
         protocol::Seen seen = std::get<protocol::Seen>(outcome.seen);
         seen.may_be_temporary |= !request_.has_passed_filters();  // a filter, such as a rate limit, has responded
-        if (seen.failure == Link::unknown_error && outcome.response->statusCode() < drogon::k400BadRequest) {
+        if (seen.failure == Link::unknown_error && status_of(*outcome.response) < drogon::k400BadRequest) {
             throw ProgramError(
                 "the handler succeeded after a failed statement, but Drogon had rolled back. Use ON CONFLICT, or check"
                 " first. Or set atomic = false.");
@@ -238,7 +238,7 @@ private:
     std::shared_ptr<Link> link_;
     bool is_committing_ = false;
     std::shared_ptr<Loan> loan_;
-    drogon::HttpResponsePtr original_;  ///< the response of the handler's last run
+    drogon::HttpResponsePtr original_;  ///< the response of the handler
 };
 
 }  // namespace idempotency::on_drogon

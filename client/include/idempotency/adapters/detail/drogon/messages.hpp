@@ -10,6 +10,7 @@
 #include <string>
 #include <string_view>
 
+#include "status.hpp"
 #include "version.hpp"
 #include "idempotency/http.hpp"
 
@@ -41,6 +42,10 @@ inline bool is_stream(const drogon::HttpResponse& response) {
     return !response.sendfileName().empty() || response.streamCallback();
 }
 
+inline int status_of(drogon::HttpResponse& response) {
+    return is_stream(response) ? response.statusCode() : rendered_status_of(response);
+}
+
 /// Parses JSON. We avoid Drogon's own parser, because it would write an invalid body into the log.
 inline std::optional<Json::Value> json_in(const std::string& body) {
     std::istringstream stream(body);
@@ -70,8 +75,8 @@ inline drogon::Cookie cookie_of(std::string_view header) {
 }
 
 /// Converts Drogon's response to ours. For a stream, the body stays empty.
-inline http::Response response_of(const drogon::HttpResponse& from) {
-    http::Response response{from.statusCode(), {}, std::string(from.body())};
+inline http::Response response_of(drogon::HttpResponse& from) {
+    http::Response response{status_of(from), {}, std::string(from.body())};
     if (const std::string type = from.contentTypeString(); !type.empty() && !response.body.empty()) {
         response.headers.set("Content-Type", type);
     }
@@ -87,7 +92,7 @@ inline http::Response response_of(const drogon::HttpResponse& from) {
 
 /// Whether an exchange sends the response of the handler, and not a replay or a problem in its place.
 inline bool is_made_from(const http::Response& response, const drogon::HttpResponsePtr& original) {
-    return original && original->statusCode() == response.status && !response.headers.get("Idempotent-Replay");
+    return original && status_of(*original) == response.status && !response.headers.get("Idempotent-Replay");
 }
 
 /// @param original the handler's response if `from` was made from it, or null

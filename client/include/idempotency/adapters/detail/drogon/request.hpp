@@ -1,6 +1,6 @@
 // A keyed request while the advice holds it back: how it reaches its handler, and how its response is sent.
 //
-// An advice cannot hold back the response of its handler. So each run takes the request through the router again, or
+// An advice cannot hold back the response of its handler. So the run takes the request through the router again, or
 // through the rest of its route behind DrogonMiddleware. The middlewares on that second pass get a response that nobody
 // sends, and the middlewares on the first pass get our response.
 #pragma once
@@ -20,7 +20,7 @@
 
 namespace idempotency::on_drogon {
 
-/// The attribute of a keyed request. It leads to the latest run of the handler.
+/// The attribute of a keyed request. It leads to the run of the handler.
 class Attribute {
 public:
     static constexpr const char* name = "idempotency";
@@ -38,7 +38,6 @@ public:
     void begin(std::shared_ptr<Run> run) {
         const std::scoped_lock lock(mutex_);
         run_.swap(run);
-        has_passed_filters = false;
     }
 
     std::atomic<bool> has_passed_filters = false;
@@ -77,7 +76,6 @@ public:
 
     /// Takes the request to its handler. Call it in loop().
     void run_handler(std::shared_ptr<Run> run, drogon::AdviceCallback on_response) {
-        restore_json();
         attribute_->begin(std::move(run));
         if (rest_) {
             return RestOfRoute(*rest_)(std::move(on_response));
@@ -115,26 +113,12 @@ public:
     }
 
 private:
-    /// Restores the request's parsed JSON, because Drogon parses a body only once, and an earlier run may have changed
-    /// the result.
-    void restore_json() {
-        if (request_->contentType() != drogon::CT_APPLICATION_JSON || !request_->getJsonObject()) {
-            return;
-        }
-        if (json_) {
-            *request_->getJsonObject() = *json_;
-        } else {
-            json_ = *request_->getJsonObject();
-        }
-    }
-
     trantor::EventLoop& loop_ = *trantor::EventLoop::getEventLoopOfCurrentThread();
     const drogon::HttpRequestPtr request_;
     const std::shared_ptr<Attribute> attribute_ = std::make_shared<Attribute>();
     const std::shared_ptr<RestOfRoute> rest_ =
         request_->attributes()->get<std::weak_ptr<RestOfRoute>>(name_of_rest(*request_)).lock();
     drogon::AdviceCallback send_;
-    std::optional<Json::Value> json_;  ///< the request's JSON before the first run; used only in loop_
 };
 
 }  // namespace idempotency::on_drogon

@@ -4,7 +4,6 @@
 #include <httplib.h>
 
 #include <algorithm>
-#include <cstddef>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -12,14 +11,6 @@
 #include "idempotency/http.hpp"
 
 namespace idempotency::detail {
-
-/// Appends to a body, but at most one byte beyond the limit, which is enough for a 413.
-inline void append_up_to(std::size_t limit, std::string& body, std::string_view more) {
-    if (body.size() <= limit) {
-        const std::size_t room = limit - body.size();
-        body += more.size() > room ? more.substr(0, room + 1) : more;
-    }
-}
 
 struct UploadPart {
     std::string_view name, content, filename = {}, content_type = {};
@@ -45,7 +36,7 @@ std::vector<UploadPart> parts_of(const auto& request) {
 }
 
 /// Builds a multipart body again, because httplib keeps only the parts of an upload, and the fingerprint needs a body.
-inline void join_upload(const std::vector<UploadPart>& parts, http::Request& request, std::size_t body_limit) {
+inline void join_upload(const std::vector<UploadPart>& parts, http::Request& request) {
     std::string boundary = "idempotency";
     const auto has_boundary = [&](const UploadPart& part) { return part.content.find(boundary) != std::string::npos; };
     for (int number = 0; std::ranges::any_of(parts, has_boundary); ++number) {
@@ -61,22 +52,23 @@ inline void join_upload(const std::vector<UploadPart>& parts, http::Request& req
         if (!part.content_type.empty()) {
             body.append("\r\nContent-Type: ").append(part.content_type);
         }
-        body += "\r\n\r\n";
-        append_up_to(body_limit, body, part.content);
-        body += "\r\n";
+        body.append("\r\n\r\n").append(part.content).append("\r\n");
     }
     body += "--" + boundary + "--\r\n";
 }
 
-/// @param header the name of the header with the key. Only an upload with a key needs a body.
-inline http::Request from_httplib(const httplib::Request& request, const std::string& header, std::size_t body_limit) {
+/// @param header the name of the header with the key. Only a request with a key needs its body.
+inline http::Request from_httplib(const httplib::Request& request, const std::string& header) {
     http::Request translated{request.method, request.target, {}, {}};
-    append_up_to(body_limit, translated.body, request.body);
     for (const auto& [name, value] : request.headers) {
         translated.headers.add(name, value);
     }
-    if (request.is_multipart_form_data() && request.has_header(header)) {
-        join_upload(parts_of(request), translated, body_limit);
+    if (!request.has_header(header)) {
+        return translated;
+    }
+    translated.body = request.body;
+    if (request.is_multipart_form_data()) {
+        join_upload(parts_of(request), translated);
     }
     return translated;
 }

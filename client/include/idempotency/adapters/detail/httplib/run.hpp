@@ -16,25 +16,23 @@ namespace idempotency::detail {
 
 inline int status_of(const httplib::Response& response) { return response.status == -1 ? 200 : response.status; }
 
-/// The runs of a handler for one request. Each one gets the response as the server and its hooks have prepared it, with
+/// The run of a keyed handler, which gets the response as the server and its hooks have prepared it, with
 /// their headers and their user_data. Only the handler's part of the response is stored, because the hooks run again
 /// for a retry.
-class HttplibAttempts {
+class HttplibRun {
 public:
-    explicit HttplibAttempts(httplib::Response& response) : response_(response) {}
+    explicit HttplibRun(httplib::Response& response) : response_(response) {}
 
-    /// Call it before each run of the handler.
+    /// Call it before the handler runs.
     void begin() {
-        if (prepared_) {
-            discard();
-        } else if (httplib_routes::is_streamed(response_)) {
+        if (httplib_routes::is_streamed(response_)) {
             prepared_.emplace().headers = response_.headers;  // a whole copy would release the stream a second time
         } else {
             prepared_ = response_;
         }
     }
 
-    /// Undoes the changes of the last run.
+    /// Undoes the changes of the handler.
     void discard() {
         const httplib::Response discarded = response_;  // its destructor releases a stream, and an assignment does not
         response_ = *prepared_;
@@ -57,9 +55,9 @@ public:
         return taken;
     }
 
-    /// @param result the response of the last run, a replay, or a problem
+    /// @param result the response of the handler, a replay, or a problem
     void send(http::Response result) {
-        if (prepared_ && !is_of_last_run(result)) {
+        if (prepared_ && !is_of_handler(result)) {
             discard();
         }
         send_to_httplib(std::move(result), response_);
@@ -81,14 +79,14 @@ private:
         return std::equal(first, last, first_now, last_now);
     }
 
-    bool is_of_last_run(const http::Response& result) const {
+    bool is_of_handler(const http::Response& result) const {
         const bool replaces_stream = httplib_routes::is_streamed(response_) && !result.body.empty();
         return result.status == taken_status_ && !replaces_stream;
     }
 
     httplib::Response& response_;
     std::optional<httplib::Response> prepared_;  ///< empty until the handler runs
-    std::optional<int> taken_status_;            ///< empty until a run has returned
+    std::optional<int> taken_status_;            ///< empty until the handler has returned
 };
 
 }  // namespace idempotency::detail

@@ -56,17 +56,16 @@ namespace detail {
 inline protocol::Options for_this_driver(protocol::Options options) {
     options.is_binary = true;
     options.commits_with_query = true;
-    options.transaction_without_key = false;
+    options.existing_handlers = true;
     return options;
 }
 
-/// A connection of a pool for a handler, which is watched while its key needs a mark. Null if the pool returns null.
+/// A connection of a pool for a handler. Null if the pool returns null.
 /// @throws what the pool throws
 inline std::shared_ptr<pqxx::connection> borrow_for_handler(const Borrow& borrow, Scope& scope) {
     try {
         if (std::shared_ptr<pqxx::connection> loan = borrow()) {
-            const bool needs_mark = scope.marker && scope.marker->attempt().needs_mark();
-            return needs_mark ? watched_loan(std::move(loan), scope.marker) : loan;
+            return loan;
         }
     } catch (...) {
         scope.note_missing_connection();
@@ -99,7 +98,19 @@ inline std::chrono::milliseconds Database::commit_timeout() const {
     return idempotency::detail::reply_timeout(state_->commit_timeout, service_.wait_limit());
 }
 
+inline Work::Work(const Database& database) : Work(detail::WorkLoan(database.borrow_unmarked())) {}
+
 inline std::shared_ptr<pqxx::connection> Database::borrow() const {
+    std::shared_ptr<pqxx::connection> loan = borrow_unmarked();
+    // libpqxx shows us a statement only when it has run, which is too late for one that commits by itself.
+    const detail::Scope* const scope = detail::find_scope();
+    if (loan && scope != nullptr && scope->marker) {
+        scope->marker->mark_first_on(scope->database == state_.get() ? detail::raw_of(*loan) : nullptr);
+    }
+    return loan;
+}
+
+inline std::shared_ptr<pqxx::connection> Database::borrow_unmarked() const {
     if (detail::current_scope == nullptr && state_->threads.scope_of_this_thread() != nullptr) {
         detail::threads_of_last_borrow = std::shared_ptr<detail::RequestThreads>(state_, &state_->threads);
     }
@@ -152,9 +163,8 @@ inline http::Response Database::respond_or_throw(const Operation& operation, con
     if (operation.in_steps) {  // a handler in steps was written for us, and a 500 makes its client retry
         return respond(operation, sender, request, handler);
     }
-    std::exception_ptr exception;  // the last run's exception, unless we have refused the request
+    std::exception_ptr exception;  // the handler's exception, unless we have refused the request
     http::Response response = respond(operation, sender, request, [&] {
-        exception = nullptr;
         try {
             return handler();
         } catch (const ProgramError&) {
@@ -179,9 +189,6 @@ inline http::Response Database::respond(Operation operation, const std::variant<
     operation.allows_query = true;
     operation.binary = true;
     operation.redirects = true;
-    if (operation.keyed) {
-        service_.warn_of_default_mode(operation);
-    }
     const detail::RequestThreads::Entry entry(state_->threads, detail::current_scope);
     if (!service_.is_atomic(operation)) {
         own_commits::Exchange exchange(service_, operation, request);

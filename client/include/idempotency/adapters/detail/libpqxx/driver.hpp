@@ -107,7 +107,7 @@ private:
 
     const Database& database_;
     protocol::Exchange& exchange_;
-    std::optional<Context>& context_;  ///< the context of the last run of the handler
+    std::optional<Context>& context_;  ///< empty until the handler runs
     Handler code_;
     bool is_step_;
     std::shared_ptr<detail::Session> session_;

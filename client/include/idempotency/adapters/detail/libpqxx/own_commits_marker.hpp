@@ -110,6 +110,24 @@ public:
         }
     }
 
+    /// Works like mark_first(), but prefers this connection of the handler, because all requests share the spare one.
+    /// @param connection is not used if it is null, or has a transaction
+    void mark_first_on(PGconn* connection) const {
+        if (attempt_->needs_mark() && PQtransactionStatus(connection) == PQTRANS_IDLE) {
+            try {
+                execute_text(connection, attempt_->sql().mark_first.c_str(), timeout_);
+                attempt_->note_mark();
+            } catch (const Error& error) {
+                if (is_lost(connection)) {  // the handler would fail on it, and leave an unknown outcome
+                    attempt_->note_error("08006");
+                    throw pqxx::broken_connection(error.what());
+                }
+                // The handler may have chosen a role without access to the keys.
+            }
+        }
+        mark_first();
+    }
+
 private:
     std::shared_ptr<own_commits::Attempt> attempt_;
     std::shared_ptr<SpareConnection> spare_;

@@ -14,30 +14,21 @@ namespace idempotency::libpqxx::detail {
 /// if the mark fails.
 class MarkingTransaction {
 public:
-    MarkingTransaction(Connection& connection, std::shared_ptr<WatchedConnection> watched)
-        : watched_(std::move(watched)), statements_(connection) {
-        watched_->begin_work();
-        try {
-            send("BEGIN");
-        } catch (...) {
-            watched_->end_work();
-            throw;
-        }
+    MarkingTransaction(Connection& connection, std::shared_ptr<const Marker> marker)
+        : watched_(connection, std::move(marker)), statements_(connection) {
+        send("BEGIN");
     }
-    MarkingTransaction(const MarkingTransaction&) = delete;
-    MarkingTransaction& operator=(const MarkingTransaction&) = delete;
-    ~MarkingTransaction() { watched_->end_work(); }
 
     /// After an exception, call roll_back().
     /// @throws what pqxx::work throws, and pqxx::sql_error if the key cannot be marked
     void commit() {
-        const bool is_open = watched_->status() == PQTRANS_INTRANS;  // else SQL of the handler has ended it
+        const bool is_open = watched_.status() == PQTRANS_INTRANS;  // else SQL of the handler has ended it
         if (!is_open || !attempt().needs_mark()) {
             send_commit("COMMIT");
             return;
         }
         try {
-            send_commit(watched_->has_notified() ? attempt().sql().commit_with_effect : attempt().sql().commit);
+            send_commit(watched_.has_notified() ? attempt().sql().commit_with_effect : attempt().sql().commit);
         } catch (const pqxx::sql_error& refusal) {
             if (!has_mark_failed()) {
                 throw;
@@ -52,7 +43,7 @@ public:
     }
 
     void roll_back() {
-        if (watched_->status() == PQTRANS_IDLE) {  // a failed COMMIT has already rolled back
+        if (watched_.status() == PQTRANS_IDLE) {  // a failed COMMIT has already rolled back
             return;
         }
         try {
@@ -61,12 +52,12 @@ public:
     }
 
 private:
-    [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return watched_->marker().attempt(); }
+    [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return watched_.marker().attempt(); }
 
     /// Whether the error came from the mark. An error before the savepoint comes from a deferred constraint of the
     /// handler, and a failed COMMIT leaves no transaction.
     [[nodiscard]] bool has_mark_failed() const noexcept {
-        return replies_.has_savepoint && watched_->status() == PQTRANS_INERROR;
+        return replies_.has_savepoint && watched_.status() == PQTRANS_INERROR;
     }
 
     /// Marks on the spare connection, for a transaction that cannot mark the key itself: it is read-only by now, its
@@ -76,11 +67,11 @@ private:
         // connection needs.
         const bool may_hold_key = replies_.sqlstate == "IK008";
         const bool has_written = send(attempt().sql().recover)[0][0].as<bool>();
-        if (!has_written && !watched_->has_notified()) {
+        if (!has_written && !watched_.has_notified()) {
             return;
         }
         try {
-            watched_->marker().mark_first(may_hold_key ? Marker::Wait::briefly : Marker::Wait::as_usual);
+            watched_.marker().mark_first(may_hold_key ? Marker::Wait::briefly : Marker::Wait::as_usual);
         } catch (const Error& error) {  // a handler expects the exceptions of libpqxx from commit()
             if (may_hold_key) {
                 attempt().note_error("IK008");
@@ -94,7 +85,7 @@ private:
         try {
             send(sql);
         } catch (const pqxx::failure& failure) {
-            if (watched_->is_lost()) {
+            if (watched_.is_lost()) {
                 throw pqxx::in_doubt_error(failure.what());
             }
             if (!has_mark_failed()) {
@@ -106,11 +97,11 @@ private:
 
     pqxx::result send(const std::string& sql) {
         replies_ = {};
-        const WatchedConnection::OurTurn turn(*watched_, replies_);
+        const WatchedConnection::OurTurn turn(watched_, replies_);
         return statements_.exec(sql);
     }
 
-    std::shared_ptr<WatchedConnection> watched_;
+    WatchedConnection watched_;
     pqxx::nontransaction statements_;     ///< while this exists, libpqxx allows no other transaction on the connection
     WatchedConnection::Replies replies_;  ///< the replies to the last send()
 };

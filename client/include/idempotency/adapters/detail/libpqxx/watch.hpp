@@ -32,12 +32,6 @@ public:
         }
     }
 
-    /// Null if no such owner watches the connection.
-    [[nodiscard]] static Owner* owner_of(Connection& connection) {
-        Watch* const watch = of(raw_of(connection));
-        return watch != nullptr ? &watch->owner_ : nullptr;
-    }
-
     /// The connection of libpq, or null after the application has closed it. libpq treats null as a lost connection.
     [[nodiscard]] PGconn* raw() const noexcept { return raw_; }
     [[nodiscard]] bool is_lost() const noexcept { return detail::is_lost(raw_); }

@@ -14,9 +14,32 @@
 
 namespace idempotency::libpqxx {
 
-/// libpqxx.hpp documents this class.
-class Work final : public pqxx::dbtransaction {
+class Database;
+
+namespace detail {
+
+/// The connection that a Work has borrowed. As a base class, it outlives the transaction.
+class WorkLoan {
 public:
+    WorkLoan() = default;
+    explicit WorkLoan(std::shared_ptr<pqxx::connection> loan) : loan_(std::move(loan)) {
+        if (!loan_) {
+            throw pqxx::broken_connection("the pool has no connection");
+        }
+    }
+
+    [[nodiscard]] pqxx::connection& borrowed() const noexcept { return *loan_; }
+
+private:
+    std::shared_ptr<pqxx::connection> loan_;
+};
+
+}  // namespace detail
+
+/// libpqxx.hpp documents this class.
+class Work final : private detail::WorkLoan, public pqxx::dbtransaction {
+public:
+    inline explicit Work(const Database& database);
 #if PQXX_VERSION_MAJOR >= 8
     explicit Work(pqxx::connection& connection, pqxx::sl location = pqxx::sl::current())
         : Work(connection, "", location) {}
@@ -42,6 +65,15 @@ public:
 private:
     friend class detail::Watch<Work>;
 
+#if PQXX_VERSION_MAJOR >= 7
+    explicit Work(detail::WorkLoan loan) : WorkLoan(std::move(loan)), pqxx::dbtransaction(borrowed(), "") { open(); }
+#else
+    explicit Work(detail::WorkLoan loan)
+        : namedclass("transaction"), WorkLoan(std::move(loan)), pqxx::dbtransaction(borrowed(), false) {
+        Begin();
+    }
+#endif
+
     void see(const PGresult* result) { fate_->see(PQcmdStatus(const_cast<PGresult*>(result))); }
 
 #if PQXX_VERSION_MAJOR < 7
@@ -62,8 +94,8 @@ private:
         }
         if (scope != nullptr && scope->session) {
             open_savepoint(*scope);
-        } else if (auto watched = watched_connection(scope); watched && watched->marker().attempt().needs_mark()) {
-            marking_.emplace(conn(), std::move(watched));
+        } else if (scope != nullptr && scope->marker && scope->marker->attempt().needs_mark()) {
+            marking_.emplace(conn(), scope->marker);
         } else {
             plain_.emplace(conn());
         }
@@ -71,15 +103,6 @@ private:
             savepoints_.emplace(conn(), *this);
             scope->fates.push_back(fate_);
         }
-    }
-
-    /// The watcher of this Work's connection, or null without own commits. Another thread has no scope, but can use a
-    /// connection that the handler has borrowed.
-    std::shared_ptr<detail::WatchedConnection> watched_connection(const detail::Scope* scope) {
-        if (scope != nullptr && scope->marker && scope->marker->attempt().needs_mark()) {
-            return detail::WatchedConnection::of(conn(), scope->marker);
-        }
-        return detail::WatchedConnection::find(conn());
     }
 
     void open_savepoint(const detail::Scope& scope) {
