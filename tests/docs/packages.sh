@@ -46,7 +46,7 @@ checks_installation() { # DATABASE COMMAND
 rolls_out_one_route() {
   {
     example packages-one-route &&
-      sed "s|^  routes: .*|  routes,|; s|'/orders'|['/orders', '/returns']|" "$terminal/shop/hello.mjs"
+      sed "s|req.user?.id }|req.user?.id, routes }|; s|'/orders'|['/orders', '/returns']|" "$terminal/shop/hello.mjs"
   } >"$terminal/shop/gradual.mjs" && end_service && start_service 'node gradual.mjs' &&
     responses_are '201 201true' "${uuid7/c001/c002}" && responses_are '201 201' "${uuid7/c001/c003}" /returns
 }
@@ -55,7 +55,7 @@ forgets_keys() {
     responses_are '201 201true' "$uuid7"
 }
 runs_without_package() {
-  sed '/^app.use(protect(/,/^}));$/d; /protect/d' "$terminal/shop/hello.mjs" >"$terminal/shop/plain.mjs" && end_service &&
+  sed '/protect/d' "$terminal/shop/hello.mjs" >"$terminal/shop/plain.mjs" && end_service &&
     start_service 'node plain.mjs' && responses_are '201 201' "$uuid7"
 }
 open_call() { # ACTION: the same request in each call

@@ -207,5 +207,5 @@ test('a transaction can record the failure of another one that is still open', a
     });
     return code;
   });
-  assert.deepEqual(await rows.take(), ['log', 'log']);
+  assert.deepEqual(await rows.take(), ['log']);
 });

@@ -88,16 +88,13 @@ test('an error of a handler rolls back, and reaches the framework', async () => 
     Object.assign(new Error('refused'), { status: 404 }),
     new Response('refused', { status: 404 }),
   ];
-  for (const [key, error] of errors.flatMap((one) => [
-    [newKey(), one],
-    [undefined, one],
-  ])) {
+  for (const error of errors) {
     const name = newKey();
     const POST = keyed(async () => {
       await insert(pool, name);
       throw error;
     });
-    await assert.rejects(POST(request(key)), (thrown) => thrown === error);
+    await assert.rejects(POST(request(newKey())), (thrown) => thrown === error);
     assert.equal(await effects(name), 0);
   }
 });
@@ -111,22 +108,17 @@ test('a redirect that is thrown keeps the work of its handler', async () => {
     }),
   };
   for (const [framework, redirect] of Object.entries(redirects)) {
-    for (const key of [newKey(), undefined]) {
-      const name = newKey();
-      const POST = keyed(async () => {
-        await insert(pool, name);
-        throw redirect;
-      });
-      const responses = [await POST(request(key)), ...(key ? [await POST(request(key))] : [])];
-      assert.deepEqual(
-        [
-          framework,
-          await effects(name),
-          ...new Set(responses.map((one) => one.headers.get('location'))),
-        ],
-        [framework, 1, '/thanks'],
-      );
-    }
+    const [key, name] = [newKey(), newKey()];
+    const POST = keyed(async () => {
+      await insert(pool, name);
+      throw redirect;
+    });
+    const responses = [await POST(request(key)), await POST(request(key))];
+    assert.deepEqual(
+      [framework, await effects(name), ...responses.map((one) => one.headers.get('location'))],
+      [framework, 1, '/thanks', '/thanks'],
+    );
+    await assert.rejects(POST(request()), (thrown) => thrown === redirect);
   }
 });
 
