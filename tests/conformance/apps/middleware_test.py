@@ -50,13 +50,14 @@ def test_key_has_the_format_that_the_database_has_chosen(t: Trial) -> None:
 
 
 def test_required_key_without_a_user_gets_401(t: Trial) -> None:
+    route = "/own/required"
     events = Events(t)
-    expect_problem(t.post(ORDER, "/required", user=""), 401, "unknown_principal")
-    events.expect_once("refused 401 unknown_principal", "/required")
-    expect_problem(t.post(ORDER, "/required", user=""), 401, "unknown_principal")
-    assert "exclude" in the_line_with(t, "/required", "gets a 401").lower()
+    for _ in range(2):
+        expect_problem(t.post(ORDER, route, user=""), 401, "unknown_principal")
     t.expect_effects()
-    expect_fresh(t.post(ORDER, "/required", user="", key=""))
+    assert "exclude" in the_line_with(t, route, "gets a 401").lower()
+    assert len(events.starting_with("refused 401 unknown_principal")) == 2
+    expect_fresh(t.post(ORDER, route, user="", key=""))
 
 
 def test_derived_keys_can_be_computed_from_the_stored_key(t: Trial) -> None:

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"pg-idempotency/idempotency"
@@ -232,7 +233,7 @@ func main() {
 	once := idempotency.New(keys, idempotency.Options{
 		Principal:       func(r *http.Request) string { return r.Header.Get("User") },
 		Tenant:          tenantOf,
-		KeyRequired:     func(r *http.Request) bool { return r.URL.Path == "/required" },
+		KeyRequired:     func(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, "/required") },
 		Routes:          rulesOf,
 		BodyLimit:       1 << 20,
 		OnEvent:         logEvent,

@@ -80,6 +80,7 @@ public class ProtocolService extends HttpServlet {
         .principal(HttpServletRequest::getRemoteUser)
         .tenant(request -> request.getHeader("Tenant"))
         .exclude(request -> request.getRequestURI().startsWith("/own") != isForOwn)
+        .keyRequired(request -> request.getRequestURI().endsWith("/required"))
         .oneTimeSecret(request -> request.getRequestURI().endsWith("secret"))
         .temporaryStatuses(request -> request.getRequestURI().equals("/own"), 410, 423, 503)
         .temporaryStatuses(request -> request.getRequestURI().equals("/any/own"), 500)

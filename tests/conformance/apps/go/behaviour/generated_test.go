@@ -353,6 +353,10 @@ func (s *generatedShop) run(t *testing.T, handler generatedHandler, key string) 
 	return must(result, rows.Err())
 }
 
+func isOfTheKeysTransaction(row string) bool {
+	return !strings.HasPrefix(row, "other connection") && !strings.HasPrefix(row, "late")
+}
+
 // runWithAKey also checks what holds for every handler, including the exceptions.
 func (s *generatedShop) runWithAKey(t *testing.T, handler generatedHandler) generatedResult {
 	key := cryptorand.Text()
@@ -362,7 +366,10 @@ func (s *generatedShop) runWithAKey(t *testing.T, handler generatedHandler) gene
 			t.Errorf("the response %d has left the row %q", first.status, row)
 		}
 	}
-	if first.status < 400 || retry.isReplay {
+	// A success that has written nothing may only report a temporary error, so its retry runs.
+	mayRunAgain := slices.Contains(handler.steps, "cancelled_call") &&
+		!slices.ContainsFunc(first.rows, isOfTheKeysTransaction)
+	if first.status < 400 && !mayRunAgain || retry.isReplay {
 		replay := generatedResult{response: first.response}
 		replay.isReplay = true
 		expect(t, "replay", retry, replay)
