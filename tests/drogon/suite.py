@@ -21,7 +21,7 @@ from bed import DATABASE, running
 from check import PARTS
 from client import Response
 from not_offered import rules_left_out
-from rules import RULES
+from rules import RULES, Rule
 from trial import POOL_SIZE, Target, Trial, expect, expect_fresh, expect_replay
 
 Test = tuple[str, Callable[[], None]]
@@ -76,14 +76,18 @@ def try_alone(
             test(trial)
 
 
+def place_of(rule: Rule) -> tuple[bool, int]:
+    """As in check.py, the rules on the log come first, because each line comes only once."""
+    return "log" not in rule.needs, list(PARTS).index(rule.part)
+
+
 def conformance(options: argparse.Namespace) -> Iterator[Test]:
     for part in PARTS:
         importlib.import_module(f"rules.{part}")
     reasons = rules_left_out(["drogon"])
     command = [options.service, options.proxied, POOL_SIZE, 30_000]
     with running(*command, loses_connections=True) as service:
-        # As in check.py, the rules on the log come first, because each line comes only once.
-        for name, rule in sorted(RULES.items(), key=lambda item: "log" not in item[1].needs):
+        for name, rule in sorted(RULES.items(), key=lambda item: place_of(item[1])):
             if name in reasons:
                 print(f"# not offered: {name} ({reasons[name]})")
             elif name not in [*LOSE_A_CONNECTION, *LOSE_MANY_CONNECTIONS]:
