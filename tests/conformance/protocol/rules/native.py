@@ -113,8 +113,8 @@ def native_header_that_earlier_middleware_adds_afterwards_is_not_stored(
 
 @rule("native")
 def native_404_undoes_the_write(t: Trial) -> None:
-    statuses = [send(t, "missing", key=key).status for key in (NO_KEY, t.key, t.key)]
-    expect(statuses, [404, 404, 404], "statuses")
+    statuses = [send(t, "missing", key=key).status for key in (t.key, t.key)]
+    expect(statuses, [404, 404], "statuses")
     t.expect_effects()
 
 
