@@ -1,6 +1,7 @@
 'use strict';
 // An interceptor for NestJS on Express.
 const { AsyncResource } = require('node:async_hooks');
+const { finished } = require('node:stream/promises');
 const { Exchange, isProtected, isWrite } = require('../exchange/exchange.js');
 const { HeldResponse, afterEnd, mute } = require('../http/held.js');
 const { watchServerOf } = require('../exchange/unprotected_writes.js');
@@ -88,6 +89,8 @@ async function handle(shared, { args: [request, response], handler, interception
   });
   if (final !== 'passed') held.send(final);
   if (!interception.isPending) return;
+  // Earlier middleware can delay the response for its commit, and must not find it muted.
+  if (!response.headersSent) await finished(/** @type {any} */ (response)).catch(() => {});
   // Nest goes on as if the handler had returned nothing, so other interceptors can end their work.
   mute(response);
   interception.resolve([undefined]);
