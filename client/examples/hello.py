@@ -10,15 +10,8 @@ with engine.begin() as connection:
     install(connection)  # the functions and tables, usually in a migration
 
 app = Flask(__name__)
-Session = idempotency(
-    app, engine,
-    principal=lambda request: g.get('user_id'),  # whose key it is, or None
-    key_format='text',  # accept any key
-    max_body_values=300_000,  # refuses JSON above about 2 MB
-    atomic=False,  # views commit as they always did
-    routes={'POST /orders': {'atomic': True}},  # this one is all or nothing
-    transaction_without_key=False,  # leave requests without a key alone
-)
+# principal says whose key it is, or returns None
+Session = idempotency(app, engine, principal=lambda request: g.get('user_id'))
 
 
 @app.before_request

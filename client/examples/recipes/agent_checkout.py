@@ -26,7 +26,6 @@ Session = idempotency(
     app,
     create_engine("postgresql:///shop"),
     atomic=True,
-    transaction_without_key=False,
     principal=lambda request: g.agent_id,
 )
 

@@ -1,4 +1,4 @@
-"""The HTTP header Idempotency-Key, in the same PostgreSQL transaction as the operation itself.
+"""The HTTP header Idempotency-Key, with the keys in the application's own PostgreSQL database.
 
 Use one of the modules django, fastapi and flask.
 """

@@ -1,6 +1,7 @@
 """The same small service in each framework. A test gives it a handler, and sends it requests.
 
-A handler gets a Context. It returns a Response, or None for a 201.
+A handler gets a Context. It returns a Response, or None for a 201. A service runs in one
+transaction, unless a test passes atomic=False.
 """
 
 import asyncio
@@ -125,6 +126,7 @@ settings.configure(
         alias: {"ENGINE": "django.db.backends.postgresql", "NAME": DATABASE}
         for alias in ("default", "other")
     },
+    IDEMPOTENCY_ATOMIC=True,
     INSTALLED_APPS=[
         "django.contrib.auth",
         "django.contrib.contenttypes",
@@ -200,7 +202,7 @@ class Alchemy(Service):
         self, principal=lambda request: "someone", engine_options=None, path=None, **options
     ):
         super().__init__(principal, path)
-        self.install(engine_options or {}, {"transaction_without_key": True, **options})
+        self.install(engine_options or {}, {"atomic": True, **options})
 
     def execute(self, statement):
         with self.engine.begin() as connection:
@@ -300,7 +302,13 @@ class FastAPI(Alchemy):
         headers = [(name.decode(), value.decode()) for name, value in sent[0]["headers"]]
         return sent[0]["status"], headers, b"".join(part.get("body", b"") for part in sent[1:])
 
+    async def finish_background_work(self):
+        """As the shutdown of a server does."""
+        while tasks := [one for one in asyncio.all_tasks() if one.get_name() == "pg_idempotency"]:
+            await asyncio.wait(tasks)
+
     def stop(self):
+        self.wait_for(self.finish_background_work())
         self.wait_for(greenlet_spawn(self.engine.dispose))
         self.loop.call_soon_threadsafe(self.loop.stop)
         self.thread.join()

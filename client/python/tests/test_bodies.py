@@ -15,7 +15,7 @@ import zlib
 
 import fastapi
 import pytest
-from database import effects, fail_with, new_key, sql
+from database import effects, new_key, sql
 from django.core.handlers.asgi import ASGIHandler
 from django.core.handlers.wsgi import WSGIHandler
 from django.test import override_settings
@@ -260,24 +260,16 @@ def test_request_without_a_key_has_no_limit_and_keeps_its_stream(
     assert response.text == str(size * MB + 2)
 
 
-@pytest.mark.parametrize("kind", ["django"])
-def test_limit_of_django_stays(service):
-    service.handle(lambda context: None)
-    assert_too_large(service, service.post(body=b"x" * 3 * MB))
-
-
 @pytest.mark.parametrize("size", [0, 3], ids=["short", "long"])
-def test_each_attempt_reads_the_whole_stream(shop, size):
+def test_handler_reads_the_whole_stream(shop, size):
     sizes = []
 
     @shop.handle
     def handler(context):
         sizes.append(size_of_stream(shop, context.request))
-        if shop.runs == 1:
-            context.execute(fail_with("serialization_failure"))
 
     assert send(shop, new_key(), BINARY, [b"ab", *megabytes(size)], size * MB + 2).status == 201
-    assert sizes == [size * MB + 2] * 2
+    assert sizes == [size * MB + 2]
 
 
 def test_body_without_a_length_counts(shop):
@@ -439,13 +431,10 @@ def test_stream_can_refill_its_buffer(service):
 @pytest.mark.parametrize(
     "server_kind, length", [("django", 2000), ("django-asgi", 2000), ("django-asgi", None)]
 )
-def test_limit_of_django_is_logged_once_with_its_setting(shop, caplog, media_type, length):
-    shop.handle(lambda context: None)
-    request = shop, new_key(), media_type, [b"1" * 2000], length
+def test_limit_of_django_applies_to_a_view_that_reads_the_body(shop, media_type, length):
+    shop.handle(lambda context: context.request.body and None)
+    request = media_type, [b"1" * 2000], length
     with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=1000):
-        assert [send(*request).status for _ in range(2)] == [413, 413]
-    (line,) = [record.getMessage() for record in caplog.records if record.name == "pg_idempotency"]
-    assert "raise the setting DATA_UPLOAD_MAX_MEMORY_SIZE" in line
-
+        assert send(shop, new_key(), *request).status == 400
     with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=2000):
-        assert send(*request).status == 201
+        assert send(shop, new_key(), *request).status == 201

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from database import new_key
 from django.test import override_settings
-from services import JSON, Middleware
+from services import JSON, Middleware, Response
 
 from pg_idempotency._fingerprint import bodies, forms
 from pg_idempotency._fingerprint.bodies import URLENCODED, Body, TooLarge
@@ -105,16 +105,47 @@ def test_depth_does_not_multiply_the_memory() -> None:
 def test_inflated_form_has_the_limits() -> None:
     request = request_with(gzip.compress(b"a&" * 300), URLENCODED, 3000, content_encoding="gzip")
     with pytest.raises(TooLarge, match="300 form fields"):
-        fingerprints_of(request, [])
+        fingerprints_of(request, ["/a"])
+
+
+def test_compressed_json_beyond_the_default_is_not_parsed() -> None:
+    body = gzip.compress(b"[" + b"{}," * 3 * MB + b"{}]")
+    with memory_below(8 * MB):
+        fingerprints_of(Request("POST", "/", b"", JSON, Body(body), content_encoding="gzip"), [])
+
+
+@pytest.mark.parametrize(
+    "rules, statuses", [({}, [201, 201, 422]), ({"ignored_fields": ["/at"]}, [413] * 3)]
+)
+def test_body_beyond_the_limit_counts_as_bytes_unless_a_field_is_ignored(
+    start: Start, kind: str, rules: dict[str, Any], statuses: list[int]
+) -> None:
+    service, key = start(kind, max_body_values=10, routes={"/**": rules}), new_key()
+    service.handle(lambda context: context.write("order"))
+    body = json.dumps([0] * 20).encode()
+    assert [service.post(key, one).status for one in (body, body, body + b" ")] == statuses
+
+
+@pytest.mark.parametrize("content_type", [JSON, "text/csv", URLENCODED])
+def test_django_applies_its_limit_only_if_the_view_reads_the_whole_body(
+    start: Start, content_type: str
+) -> None:
+    streaming, reading = start("django", atomic=False), start("django", atomic=False)
+    streaming.handle(lambda context: Response(201, text=str(len(context.request.read()))))
+    reading.handle(lambda context: context.request.body and None)
+    body, key = b"1" * 3 * MB, new_key()
+    first, retry = (streaming.post(key, body, content_type) for _ in range(2))
+    assert (first.text, retry.is_replay) == (str(len(body)), True)
+    assert streaming.post(key, body + b"2", content_type).status == 422
+    assert reading.post(True, body, content_type).status == 400
 
 
 @pytest.mark.parametrize("content_type", [URLENCODED, UPLOAD])
-def test_form_whose_bytes_are_gone_has_the_limits(content_type: str) -> None:
+def test_form_whose_bytes_are_gone_has_the_limits_for_a_hidden_key(content_type: str) -> None:
     form = ParsedForm([("a", "")] * 301, [])
+    request = Request("POST", "/", b"", content_type, None, form, limits=Limits(3000))
     with pytest.raises(TooLarge):
-        fingerprints_of(
-            Request("POST", "/", b"", content_type, None, form, limits=Limits(3000)), []
-        )
+        fingerprints_of(request, [], has_form_key=True)
 
 
 @pytest.mark.parametrize(

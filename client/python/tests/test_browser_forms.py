@@ -47,7 +47,9 @@ Send = Callable[..., Response]
 
 flask_app = Flask(__name__)
 flask_engine = create_engine("postgresql+psycopg2://")
-Session = pg_idempotency.flask.idempotency(flask_app, flask_engine, principal=lambda request: 42)
+Session = pg_idempotency.flask.idempotency(
+    flask_app, flask_engine, principal=lambda request: 42, atomic=True
+)
 
 
 @flask_app.route("/form", methods=["GET", "POST"])

@@ -48,13 +48,6 @@ def test_error_response_that_undoes_a_commit_gets_one_warning(service, caplog, s
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
-def test_error_response_without_a_key_that_undoes_a_commit_gets_a_warning(service, caplog):
-    service.handle(lambda context: context.write("failed login") or Response(401))
-    assert (service.post(False).status, effects()) == (401, [])
-    assert "write it on another connection" in caplog.text
-
-
-@pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
 def test_session_can_be_bound_to_a_connection(service, keyed):
     @service.handle
     def handler(context):
@@ -123,7 +116,7 @@ def test_isolation_level_as_sql_cannot_be_stricter(start, kind, monkeypatch, lev
     ids=["engine", "execution options"],
 )
 def test_engine_can_be_in_autocommit_mode(start, kind, options):
-    service = start(kind, engine_options=dict(options), transaction_without_key=False)
+    service = start(kind, engine_options=dict(options))
 
     @service.handle
     def handler(context):

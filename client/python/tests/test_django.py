@@ -37,15 +37,15 @@ def test_hooks_of_work_that_was_rolled_back_do_not_run(service):
 
     @service.handle
     def handler(context):
-        attempt = context.idempotency.attempt
-        transaction.on_commit(lambda: seen.append(attempt))
+        run = service.runs
+        transaction.on_commit(lambda: seen.append(run))
         with contextlib.suppress(LookupError), transaction.atomic():
             transaction.on_commit(lambda: seen.append("undone"))
             raise LookupError
-        if attempt == 1:
+        if run == 1:
             context.execute(fail_with("serialization_failure"))
 
-    assert (service.post().status, seen) == (201, [2])
+    assert ([service.post().status for _ in range(2)], seen) == ([503, 201], [2])
 
 
 def test_hook_of_a_stored_refusal_does_not_run(service):

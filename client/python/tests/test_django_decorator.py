@@ -6,7 +6,7 @@ import types
 import manual
 import pytest
 from asgiref.sync import async_to_sync, sync_to_async
-from database import effects, fail_with, insert, new_key, sql, stored_keys
+from database import effects, insert, new_key, sql, stored_keys
 from django.db import connection
 from django.http import HttpResponse, JsonResponse
 from django.test import Client, RequestFactory, override_settings
@@ -143,17 +143,20 @@ def test_exception_rolls_back():
     assert (effects(), stored_keys()) == ([], 0)
 
 
+@pytest.fixture(params=[False, True], ids=["own commits", "one transaction"])
+def settings_of_mode(request):
+    with override_settings(IDEMPOTENCY_ATOMIC=request.param):
+        yield
+
+
 @pytest.mark.parametrize("is_atomic", [False, True], ids=["autocommit", "ATOMIC_REQUESTS"])
-def test_hook_runs_once_after_a_conflict_and_the_commit(monkeypatch, is_atomic):
+def test_hook_runs_once_after_the_commit(monkeypatch, settings_of_mode, is_atomic):
     monkeypatch.setitem(connection.settings_dict, "ATOMIC_REQUESTS", is_atomic)
     seen = []
 
     def view(request):
         request.idempotency.on_commit(lambda: seen.append(len(effects())))
-        response = order(request)
-        if request.idempotency.attempt == 1:
-            execute(fail_with("deadlock_detected"))
-        return response
+        return order(request)
 
     assert (replays(serve(require_api_key(keyed(view))), "ada", "ada"), seen) == (
         [False, True],

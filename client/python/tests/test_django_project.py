@@ -46,14 +46,15 @@ def test_double_click_changes_the_session_once(service, client):
     assert client.session["items"] == 1
 
 
-def test_new_attempt_gets_the_session_as_it_was(service, client):
+def test_retry_after_a_conflict_gets_the_session_as_it_was(service, client):
     @service.handle
     def handler(context):
         add_to_cart(context)
-        if context.idempotency.attempt == 1:
+        if service.runs == 1:
             context.execute(fail_with("serialization_failure"))
 
-    assert client.post(f"{service.path}/a", {"idempotency_key": new_key()}).status_code == 201
+    form = {"idempotency_key": new_key()}
+    assert [client.post(f"{service.path}/a", form).status_code for _ in range(2)] == [503, 201]
     assert client.session["items"] == 1
 
 

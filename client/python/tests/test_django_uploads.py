@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from database import fail_with, new_key, sql
+from database import new_key, sql
 from django.core.files.uploadhandler import FileUploadHandler
 from django.http import HttpRequest
 from django.views.decorators.csrf import csrf_exempt
@@ -74,21 +74,6 @@ def test_view_adds_an_upload_handler_to_a_form_with_the_hidden_field(start: Star
     first, retry = (service.post(False, body, MULTIPART) for _ in range(2))
     assert (first.status, first.text) == expected_for(b"scan")
     assert retry.is_replay
-
-
-@sizes
-def test_each_attempt_adds_its_upload_handler(start: Start, size: int) -> None:
-    service, content = start("django"), b"x" * size
-
-    def handler(context: Any) -> Response:
-        response = checksum_of(context.request)
-        if service.runs == 1:
-            context.execute(fail_with("serialization_failure"))
-        return response
-
-    service.add_route(handler, csrf_exempt)
-    response = service.post(True, upload(content), MULTIPART)
-    assert (response.status, response.text, service.runs) == (*expected_for(content), 2)
 
 
 @sizes

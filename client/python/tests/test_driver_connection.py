@@ -24,7 +24,7 @@ async def copy(driver, *names):
 
 @pytest.mark.parametrize("is_first_statement", [True, False])
 @pytest.mark.parametrize("status, rows", [(201, ["row"]), (409, [])])
-def test_asyncpg_can_copy(service, keyed, is_first_statement, status, rows):
+def test_asyncpg_can_copy(service, is_first_statement, status, rows):
     @handle_coroutine(service)
     async def handler():
         async with service.async_engine.begin() as connection:
@@ -33,12 +33,12 @@ def test_asyncpg_can_copy(service, keyed, is_first_statement, status, rows):
             await copy(await driver_of(connection), "row")
         return Response(status)
 
-    assert (service.post(keyed).status, effects()) == (status, rows)
+    assert (service.post().status, effects()) == (status, rows)
 
 
 @pytest.mark.parametrize("is_protected", [True, False], ids=["key", "without the package"])
 def test_asyncpg_commits_by_itself_until_the_first_statement(start, kind, is_protected):
-    service = start(kind, transaction_without_key=False)
+    service = start(kind)
 
     @handle_coroutine(service)
     async def handler():

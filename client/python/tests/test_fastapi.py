@@ -88,7 +88,7 @@ def test_long_stream_does_not_keep_other_requests_out(start):
 
 
 def test_hook_without_a_transaction_waits_for_the_commit_of_a_dependency(start):
-    service, seen = start("fastapi-async", transaction_without_key=False), []
+    service, seen = start("fastapi-async"), []
 
     async def get_session():
         async with service.Session.begin() as session:

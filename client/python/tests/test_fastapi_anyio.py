@@ -35,7 +35,7 @@ async def take_turns():
 @pytest.mark.parametrize("atomic", [False, True], ids=["own commits", "one transaction"])
 @pytest.mark.parametrize("moment", ["endpoint", "cleanup"])
 def test_timeout_waits_for_a_shielded_cleanup(start, kind, atomic, moment, keyed):
-    service, seen = start(kind, atomic=atomic, transaction_without_key=atomic), []
+    service, seen = start(kind, atomic=atomic), []
 
     async def lock():
         try:
@@ -62,7 +62,7 @@ def test_timeout_waits_for_a_shielded_cleanup(start, kind, atomic, moment, keyed
 
 
 @pytest.mark.parametrize("kind", ["fastapi", "fastapi-async"])
-def test_timeout_rolls_one_transaction_back_and_frees_its_connection(service, keyed):
+def test_timeout_rolls_one_transaction_back_and_frees_its_connection(service):
     @service.app.post(service.path + "/a")
     async def endpoint():
         await greenlet_spawn(service.execute, insert("order"))
@@ -71,7 +71,7 @@ def test_timeout_rolls_one_transaction_back_and_frees_its_connection(service, ke
 
     async def scenario():
         with anyio.CancelScope() as service.timeout:
-            await call(service, headers_of(keyed))
+            await call(service, headers_of(keyed=True))
         while service.engine.pool.checkedout():
             await asyncio.sleep(0.01)
 
@@ -113,7 +113,7 @@ def test_timeout_does_not_report_a_form_as_cancelled_if_it_has_its_response(star
 
 @pytest.fixture(params=[False, True], ids=["own commits", "one transaction"])
 def shop(start, request):
-    service = start("fastapi", atomic=request.param, transaction_without_key=request.param)
+    service = start("fastapi", atomic=request.param)
     service.hooks = []
 
     def session():
@@ -172,20 +172,3 @@ def test_task_of_trio_does_not_block_the_loop_that_the_commit_needs():
         assert not trio.run(late_work)
     finally:
         rescue.cancel()
-
-
-def test_timeout_on_trio_frees_the_connection(start):
-    service = start("fastapi")
-
-    @service.app.post(service.path + "/a")
-    async def endpoint():
-        service.execute(insert("order"))
-        service.timeout.cancel()
-        await anyio.sleep_forever()
-
-    async def scenario():
-        with anyio.CancelScope() as service.timeout:
-            await call(service, FORM)
-
-    trio.run(scenario)
-    assert (effects(), service.engine.pool.checkedout()) == ([], 0)

@@ -45,7 +45,9 @@ async def send(app, name, key=None):
 
 
 def fastapi_app(engine, is_async):
-    Session, Route = pg_idempotency.fastapi.idempotency(engine, principal=lambda request: "someone")
+    Session, Route = pg_idempotency.fastapi.idempotency(
+        engine, principal=lambda request: "someone", atomic=True
+    )
     app = FastAPI()
     app.router.route_class = Route
     if not is_async:
@@ -133,7 +135,7 @@ def test_a_task_that_outlives_its_handler_keeps_its_write(monkeypatch):
     )
     app, tasks = FastAPI(), []
     Session, app.router.route_class = pg_idempotency.fastapi.idempotency(
-        engine, principal=lambda request: "someone"
+        engine, principal=lambda request: "someone", atomic=True
     )
 
     async def job(name, reached):

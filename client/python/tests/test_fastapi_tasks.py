@@ -25,7 +25,7 @@ def kind(request):
 
 @pytest.fixture
 def service(start, kind):
-    return start(kind, atomic=False, transaction_without_key=False)
+    return start(kind, atomic=False)
 
 
 def committing_session(service):
@@ -89,14 +89,17 @@ def test_task_writes_in_the_session_of_its_request(service, key):
         assert (service.post(key).is_replay, effects()) == (True, ["order", "receipt"])
 
 
-def test_commit_that_waits_for_tasks_gets_a_warning(service, caplog):
+def test_retry_runs_if_the_commit_after_the_tasks_does_not_happen(service):
+    tasks_to_run = [lambda: None, fail]
+
     @route(service)
     async def endpoint(tasks: BackgroundTasks, session=committing_session(service)):
         await write(session, "order")
-        tasks.add_task(lambda: None)
+        tasks.add_task(tasks_to_run.pop())
 
-    service.post()
-    assert ("before it had committed" in caplog.text) == (not ENDS_EARLY)
+    key = new_key()
+    assert [post(service, key) for _ in range(3)] == [None, 201, 201]
+    assert effects() == ["order"]
 
 
 def test_dependencies_end_in_the_same_order_as_without_a_key(service):

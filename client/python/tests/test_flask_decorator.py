@@ -112,37 +112,38 @@ def test_key_in_a_form_that_the_authentication_has_read(service):
     assert [service.post(False, *form).is_replay for _ in range(2)] == [False, True]
 
 
-@pytest.mark.parametrize("has_transaction", [True, False])
-def test_without_a_caller_the_view_runs_as_without_a_key(start, has_transaction, caplog):
-    service = start("flask", transaction_without_key=has_transaction)
+def test_without_a_caller_the_view_runs_as_without_a_key(start, caplog):
+    service = start("flask")
 
     def refuse(name):
         service.execute(insert("failed login"))
         flask.abort(401)
 
     serve(service, idempotent(lambda request: None)(refuse))
-    assert (service.post().status, effects()) == (401, [] if has_transaction else ["failed login"])
+    assert (service.post().status, effects()) == (401, ["failed login"])
     assert any("principal() returned None" in line for line in warnings_in(caplog))
 
 
 @pytest.mark.parametrize("user", [None, "session"])
 def test_hidden_decorator_claims_the_key_unless_the_application_has(start, user, caplog):
-    service = start("flask", principal=lambda request: user, transaction_without_key=False)
+    service = start("flask", principal=lambda request: user)
     serve(service, hidden(token_required(keyed(order_of(service)))))
     key = new_key()
     assert [service.post(key, headers=ADA).is_replay for _ in range(2)] == [False, True]
     assert (len(effects()), warnings_in(caplog)) == (1, [])
 
 
-def test_hidden_decorator_in_a_transaction_without_a_key_fails_with_the_remedy(start, caplog):
-    service = start("flask", principal=lambda request: None, transaction_without_key=True)
-    serve(service, hidden(token_required(keyed(order_of(service)))))
-    assert (service.post(headers=ADA).status, effects()) == (500, [])
-    assert "transaction_without_key=False" in caplog.text
+@pytest.mark.parametrize("user, status, rows", [(None, 401, 0), ("ada", 201, 1)])
+def test_required_key_needs_the_user_of_the_decorator(start, user, status, rows, caplog):
+    service = start("flask", principal=lambda _: None, routes={"/**": {"key_required": True}})
+    view = idempotent(lambda _: user)(lambda name: service.execute(insert(name)) or ({}, 201))
+    serve(service, view)
+    assert (service.post().status, len(effects())) == (status, rows)
+    assert ["guest" in line for line in warnings_in(caplog)] == [True] * (user is None)
 
 
 def test_second_view_gets_a_warning(start, caplog):
-    service = start("flask", principal=lambda request: None, transaction_without_key=False)
+    service = start("flask", principal=lambda request: None)
     order = token_required(keyed(order_of(service)))
     serve(service, lambda name: order() and order())
     assert service.post(headers=ADA).status == 201
@@ -170,7 +171,7 @@ def test_commit_above_the_decorator_gives_no_success_without_its_write(start, ca
         __tablename__ = "effects"
         name = Column(Text, primary_key=True)
 
-    service = start("flask", principal=lambda request: None, transaction_without_key=False)
+    service = start("flask", principal=lambda request: None)
     sql(insert("old"))
 
     @idempotent(principal=lambda request: "ada")
@@ -190,4 +191,4 @@ def test_commit_above_the_decorator_gives_no_success_without_its_write(start, ca
     key = new_key()
     statuses = [service.post(key).status, service.post(key).status]
     assert (statuses, effects()) == ([500, 500], ["old"])
-    assert "Put idempotent above the code that commits" in caplog.text
+    assert "idempotent above code that commits" in caplog.text

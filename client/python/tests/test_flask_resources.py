@@ -36,7 +36,7 @@ def service(start: Method) -> Any:
 
 
 def start_flask(start: Method, atomic: bool) -> Any:
-    return start("flask", principal=lambda _: None, atomic=atomic, transaction_without_key=False)
+    return start("flask", principal=lambda _: None, atomic=atomic)
 
 
 def token_required(method: Method, verified: list[str] | None = None) -> Method:

@@ -32,7 +32,8 @@ def encode(request):
 
 
 @pytest.fixture
-def shop(service):
+def shop(start, kind):
+    service = start(kind, key_format="uuidv7")
     service.handle(lambda context: context.write(f"order {service.runs}"))
     return service
 
@@ -62,9 +63,8 @@ def test_changed_form_gets_a_page(shop):
     assert changed.status == 422 and "You have already sent this form" in changed.text
 
 
-@pytest.mark.parametrize("has_transaction", [True, False], ids=["transaction", "no transaction"])
-def test_field_behind_a_large_file_gets_a_warning(start, has_transaction, caplog):
-    service = start("fastapi", transaction_without_key=has_transaction)
+def test_field_behind_a_large_file_gets_a_warning(start, caplog):
+    service = start("fastapi")
 
     @service.app.post(service.path + "/a")
     def endpoint(file: UploadFile):
@@ -106,7 +106,7 @@ class TestOwnFieldOfTheSameName:
         assert shop.post("no key", method=method, **form).status == 400
 
     def test_is_not_enough_where_a_key_is_required(self, start, kind, method):
-        service = start(kind, routes={"/**": {"key_required": True}})
+        service = start(kind, key_format="uuidv7", routes={"/**": {"key_required": True}})
         service.handle(lambda context: None)
         assert service.post(False, method=method, **urlencoded([(FIELD, "order-17")])).status == 400
 

@@ -23,9 +23,8 @@ def test_hook_without_a_key_runs_after_the_commit(service):
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
-@pytest.mark.parametrize("keyed, transaction", [(True, True), (False, True), (False, False)])
-def test_hook_runs_when_the_connection_is_back(start, kind, keyed, transaction):
-    service, seen = start(kind, transaction_without_key=transaction), []
+def test_hook_runs_when_the_connection_is_back(start, kind, keyed):
+    service, seen = start(kind), []
 
     @service.handle
     def handler(context):

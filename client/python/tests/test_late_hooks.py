@@ -87,7 +87,7 @@ def test_late_hook_of_a_run_that_was_rolled_back_never_runs(service: Any) -> Non
         if service.runs == 1:
             context.execute(fail_with("serialization_failure"))
 
-    assert service.post().status == 201
+    assert [service.post().status for _ in range(2)] == [503, 201]
     for number, on_commit in enumerate(later, 1):
         on_commit(lambda: seen.append(number))
     assert seen == [2]

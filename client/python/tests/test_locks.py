@@ -38,7 +38,7 @@ def test_released_lock_is_held_until_the_commit(service, lock):
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
-def test_lock_of_a_session_that_rolls_back_is_held(service, keyed):
+def test_lock_of_a_session_that_rolls_back_is_held(service):
     @service.handle
     def handler(context):
         with service.session() as locker:
@@ -47,7 +47,7 @@ def test_lock_of_a_session_that_rolls_back_is_held(service, keyed):
             assert locker.scalar(select(func.pg_advisory_unlock(7)))
         assert len(locks()) == 1
 
-    assert (service.post(keyed).status, effects(), locks()) == (201, ["order"], [])
+    assert (service.post().status, effects(), locks()) == (201, ["order"], [])
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 # flake8: noqa: F811
 import contextlib
 import json
+import unittest
 
 import manual
 import pytest
@@ -10,7 +11,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from database import effects, insert, new_key, sql
 from django.db import OperationalError, connection, connections, transaction
 from django.db.backends.signals import connection_created
-from django.test import override_settings
+from django.test import TestCase, override_settings
 from own_commits import UNKNOWN, code_of, is_spent_by, service  # noqa: F401
 from random_handlers.interpreters import copy_with_psycopg
 from services import Response
@@ -89,14 +90,10 @@ def names_in_readme(label, **names):
     return names
 
 
-def test_setting_and_view_of_the_readme_charge_once(start):
+def test_view_of_the_readme_charges_once(start):
     charges = []
     pay = names_in_readme("python-mark-effect", charge_card=charges.append)["pay"]
-    atomic = names_in_readme("django-settings", INSTALLED_APPS=[], MIDDLEWARE=[])[
-        "IDEMPOTENCY_ATOMIC"
-    ]
-    with override_settings(IDEMPOTENCY_ATOMIC=atomic):
-        assert is_spent_by(start("django"), lambda context: pay(context.request))
+    assert is_spent_by(start("django", atomic=False), lambda context: pay(context.request))
     assert len(charges) == 1
 
 
@@ -302,11 +299,14 @@ def test_decorator_has_own_commits(service):
     assert (service.post(key).status, code_of(service.post(key))) == (500, UNKNOWN)
 
 
-def test_view_inside_of_another_transaction_is_one_transaction(service, caplog):
+def test_view_inside_of_a_test_case_is_one_transaction(service, caplog):
     service.handle(lambda context: context.write("order"))
     key = new_key()
-    with transaction.atomic():  # as in a TestCase
-        assert [service.post(key).is_replay for _ in range(2)] == [False, True]
-        transaction.set_rollback(True)
+
+    class Case(TestCase):
+        def runTest(self):
+            assert [service.post(key).is_replay for _ in range(2)] == [False, True]
+
+    assert unittest.TestSuite([Case()]).run(unittest.TestResult()).wasSuccessful()
     assert (effects(), sql("SELECT key FROM idempotency_keys")) == ([], [])
-    assert "runs inside of another transaction" in caplog.text
+    assert "use a TransactionTestCase" in caplog.text

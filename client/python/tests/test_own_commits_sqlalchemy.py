@@ -117,7 +117,7 @@ def test_timeout_of_the_pool_that_is_sent_as_a_200_is_not_stored(start, kind):
 
 
 @pytest.mark.parametrize("kind", ["flask"])
-def test_write_that_flask_commits_after_the_view_is_not_repeated(service, caplog):
+def test_write_that_flask_commits_after_the_view_is_not_repeated(service):
     @service.handle
     def handler(context):
         session = service.session()
@@ -127,7 +127,6 @@ def test_write_that_flask_commits_after_the_view_is_not_repeated(service, caplog
 
     key = new_key()
     assert ([service.post(key).status for _ in range(2)], effects()) == ([303, 303], ["order"])
-    assert "before it had committed its writes" in caplog.text
 
 
 @pytest.mark.parametrize("kind", ["fastapi"])

@@ -16,7 +16,7 @@ import manual
 import pytest
 import werkzeug.exceptions
 from asgiref.sync import sync_to_async
-from database import effects, fail_with, insert, new_key, sql
+from database import effects, insert, new_key, sql
 from django.test import modify_settings
 from own_commits import PAGE, Pause, configured
 from services import Django, Response
@@ -234,10 +234,11 @@ def test_handler_does_not_run_again_after_a_step(service: Any, response: Respons
     assert (first.is_replay, retry.is_replay, service.runs) == (False, True, 1)
 
 
-def test_page_without_a_step_leaves_the_key_free(service: Any) -> None:
+def test_page_without_a_step_replays_until_it_is_corrected(service: Any) -> None:
     service.handle_in_steps(lambda context: Response(200, PAGE, "<form>"))
     key = new_key()
-    assert ([service.post(key).text for _ in range(2)], service.runs) == (["<form>"] * 2, 2)
+    assert ([service.post(key).text for _ in range(2)], service.runs) == (["<form>"] * 2, 1)
+    assert (service.post(key, b'{"corrected": true}').status, service.runs) == (200, 2)
 
 
 def test_events_name_the_step(shop: Any, kind: str, monkeypatch: Any) -> None:
@@ -268,26 +269,6 @@ def test_principal_is_required(start: Any, kind: str, bank: Bank) -> None:
     service.handle_in_steps(lambda context: pay(service, bank, context))
     assert [service.post(key).status for key in (True, False)] == [500, 500]
     assert (bank.calls, payments()) == (0, [])
-
-
-@pytest.mark.parametrize("conflicts, expected", [(3, (201, None, [4])), (4, (503, "1", []))])
-def test_step_has_four_attempts_and_keeps_only_the_last_hook(
-    service: Any, conflicts: int, expected: object
-) -> None:
-    attempts, hooks = iter(range(1, 10)), []
-
-    @service.handle_in_steps
-    def handler(context: Any) -> None:
-        def work() -> None:
-            attempt = next(attempts)
-            context.on_commit(lambda: hooks.append(attempt))
-            write(fail_with("serialization_failure") if attempt <= conflicts else "SELECT 1")
-
-        with writer_of(service) as write:
-            context.step("reserve", work)
-
-    response = service.post()
-    assert (response.status, response.headers.get("Retry-After"), hooks) == expected
 
 
 @pytest.mark.parametrize("kind", ["django"])
@@ -357,7 +338,7 @@ def test_step_can_use_the_open_async_session_of_a_dependency(service: Any) -> No
 
 
 def test_example_of_the_readme(start: Any, bank: Bank) -> None:
-    service = start("flask", path="", transaction_without_key=False)
+    service = start("flask", path="")
 
     def find_or_insert_payment(key: str, amount: int) -> dict[str, Any]:
         service.execute(reserve(key))

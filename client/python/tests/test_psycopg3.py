@@ -29,7 +29,7 @@ def psycopg():
 
 @pytest.fixture
 def service(start):
-    return start("flask", engine_options={"url": URL}, transaction_without_key=False)
+    return start("flask", engine_options={"url": URL})
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ async def copy(driver, name):
 
 
 @pytest.mark.parametrize("status, rows", [(201, ["row"]), (409, [])])
-def test_asynchronous_driver_can_copy(async_service, psycopg, keyed, status, rows):
+def test_asynchronous_driver_can_copy(async_service, psycopg, status, rows):
     @handle_coroutine(async_service)
     async def handler():
         async with async_service.async_engine.begin() as connection:
@@ -118,7 +118,7 @@ def test_asynchronous_driver_can_copy(async_service, psycopg, keyed, status, row
             await copy(driver, "row")
         return Response(status)
 
-    assert (async_service.post(keyed).status, effects()) == (status, rows)
+    assert (async_service.post().status, effects()) == (status, rows)
 
 
 def test_block_of_the_asynchronous_driver_is_not_dropped_in_silence(async_service, caplog):

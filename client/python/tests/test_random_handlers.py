@@ -65,7 +65,7 @@ def run_batch(judge, kind, seed, size):
         suppress_health_check=list(hypothesis.HealthCheck),
         report_multiple_bugs=False,
     )
-    @hypothesis.given(programs.programs(SHAPES[kind], can_lack_key=kind != "django"))
+    @hypothesis.given(programs.programs(SHAPES[kind]))
     def check(program):
         try:
             tally[judge.verdict_on(program)] += 1

@@ -63,7 +63,7 @@ def run_programs(judge, kind, count, phases=tuple(hypothesis.Phase)):
         suppress_health_check=list(hypothesis.HealthCheck),
         report_multiple_bugs=False,
     )
-    @hypothesis.given(programs.programs(SHAPES[kind], can_lack_key=False))
+    @hypothesis.given(programs.programs(SHAPES[kind]))
     def check(program):
         judge.compare(program)
         chance = random.Random(repr(program))  # Hypothesis would prefer the first round trip

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from database import effects, fail_with, insert, new_key, stored_keys
+from database import effects, insert, new_key, stored_keys
 from django.db import connection
 from django.test import Client, override_settings
 from django.urls import clear_url_caches, path
@@ -122,33 +122,6 @@ def test_authentication_gets_a_whole_view(serve: Serve) -> None:
 
     assert serve(Choosing.as_view())("a").json() == "acme"
     assert seen == [(2, "application/json", True)]
-
-
-def conflicting(authenticator: type, amount: int) -> Any:
-    """A view whose first attempt fails, after it has added to the balance of its user."""
-
-    class Conflicting(Orders):
-        authentication_classes = [authenticator]
-
-        def post(self, request: Any, shop: str) -> Response:
-            request.user.balance += amount
-            if request.idempotency.attempt == 1:
-                execute(fail_with("serialization_failure"))
-            return Response(request.user.balance, 201)
-
-    return Conflicting.as_view()
-
-
-def test_second_attempt_needs_no_second_credential(serve: Serve) -> None:
-    assert (serve(conflicting(Once, amount=0))("a").status_code, nonces) == (201, ["a"])
-
-
-def test_second_attempt_does_not_get_a_user_that_the_first_has_changed(serve: Serve) -> None:
-    assert serve(conflicting(Reusable, amount=5))("a").json() == 5
-
-
-def test_refusal_of_a_used_credential_in_a_second_attempt_is_not_stored(serve: Serve) -> None:
-    assert (serve(conflicting(Once, amount=5))("a").status_code, stored_keys()) == (503, 0)
 
 
 class OfShop(Reusable):

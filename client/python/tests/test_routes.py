@@ -162,29 +162,16 @@ def test_steps_from_before_an_ignored_field_are_not_repeated(start, kind):
     assert (response.status, runs) == (201, ["step", "handler", "handler"])
 
 
-def test_single_attempt_ends_with_a_503(with_rules):
-    service = with_rules(single_attempt=True)
+@pytest.mark.parametrize("single_attempt", [True, False])
+def test_single_attempt_is_accepted_and_changes_nothing(with_rules, single_attempt):
+    service = with_rules(single_attempt=single_attempt)
     service.handle(lambda context: context.execute(CONFLICT))
     assert (service.post().status, service.runs) == (503, 1)
 
 
-def test_single_attempt_applies_to_a_step(with_rules):
-    service, runs = with_rules(single_attempt=True), []
-    service.handle_in_steps(
-        lambda context: context.step("one", lambda: runs.append(1) or context.execute(CONFLICT))
-    )
-    assert (service.post().status, runs) == (503, [1])
-
-
-def test_single_attempt_opens_again_for_a_new_user(start, kind):
-    service = start(kind, principal=lambda _: new_key(), routes={"/**": {"single_attempt": True}})
-    service.handle(write)
-    assert (service.post().status, service.runs) == (201, 1)
-
-
 @pytest.mark.parametrize("has_committed, status", [(True, 201), (False, 503)])
-def test_single_attempt_asks_after_a_lost_commit(start, monkeypatch, has_committed, status):
-    service = start("flask", routes={"/**": {"single_attempt": True}})
+def test_package_asks_after_a_lost_commit(start, monkeypatch, has_committed, status):
+    service = start("flask")
 
     def lose_commit(connection):
         monkeypatch.undo()

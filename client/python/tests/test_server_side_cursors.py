@@ -47,9 +47,7 @@ def test_failed_fetch_leaves_other_sessions_alone(service, keyed):
     assert (service.post(keyed).status, effects()) == (201, ["later"])
 
 
-def test_rollback_that_closes_the_cursor_of_another_session_fails_the_request(
-    service, keyed, caplog
-):
+def test_rollback_that_closes_the_cursor_of_another_session_fails_the_request(service, caplog):
     @service.handle
     def handler(context):
         with service.session() as writer, service.session() as reader:
@@ -60,7 +58,7 @@ def test_rollback_that_closes_the_cursor_of_another_session_fails_the_request(
                 rows.all()
         context.write("rests on missing rows")
 
-    assert (service.post(keyed).status, effects()) == (500, [])
+    assert (service.post().status, effects()) == (500, [])
     assert "closed a server-side cursor" in caplog.text
 
 

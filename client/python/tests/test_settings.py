@@ -59,16 +59,6 @@ def test_setting_outlasts_later_transactions_and_ends_with_the_request(service, 
     assert effects() == ["1", "2"]
 
 
-@pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
-def test_setting_lasts_in_the_transaction_of_a_request_without_a_key(service):
-    @service.handle
-    def handler(context):
-        set_alone(service, "SET LOCAL app.tenant = 'a'")
-        context.write(context.execute(value_of("app.tenant")))
-
-    assert (service.post(False).status, effects()) == (201, ["a"])
-
-
 def test_setting_of_a_transaction_gives_way_to_that_of_the_request(service):
     @service.handle
     def handler(context):

@@ -32,7 +32,7 @@ def write(session, name):
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
 @pytest.mark.parametrize("query", ["SELECT lower('A')", "SELECT name FROM effects FOR UPDATE"])
-def test_reader_that_closes_keeps_the_writes_of_another_session(service, keyed, query):
+def test_reader_that_closes_keeps_the_writes_of_another_session(service, query):
     @service.handle
     def handler(context):
         with service.session() as writer:
@@ -42,7 +42,7 @@ def test_reader_that_closes_keeps_the_writes_of_another_session(service, keyed, 
                 write(writer, "line")
             writer.commit()
 
-    assert (service.post(keyed).status, effects()) == (201, ["line", "order"])
+    assert (service.post().status, effects()) == (201, ["line", "order"])
 
 
 def test_sessions_can_commit_in_the_order_in_which_they_began(service):
@@ -70,7 +70,7 @@ def test_rollback_undoes_the_write_of_a_function(service):
 
 
 @pytest.mark.parametrize("statement", [insert("line"), "SELECT add_effect('line')"])
-def test_rollback_that_takes_another_write_along_commits_nothing(service, keyed, statement, caplog):
+def test_rollback_that_takes_another_write_along_commits_nothing(service, statement, caplog):
     @service.handle
     def handler(context):
         with service.session() as writer, service.session() as other:
@@ -80,11 +80,11 @@ def test_rollback_that_takes_another_write_along_commits_nothing(service, keyed,
             other.rollback()
             writer.commit()
 
-    assert (service.post(keyed).status, effects()) == (500, [])
+    assert (service.post().status, effects()) == (500, [])
     assert "Close the first session" in caplog.text
 
 
-def test_caught_error_in_a_nested_transaction_keeps_the_other_writes(service, keyed):
+def test_caught_error_in_a_nested_transaction_keeps_the_other_writes(service):
     @service.handle
     def handler(context):
         with service.session() as session, session.begin():
@@ -94,7 +94,7 @@ def test_caught_error_in_a_nested_transaction_keeps_the_other_writes(service, ke
                 write(session, "order")
             write(session, "line")
 
-    assert (service.post(keyed).status, effects()) == (201, ["line", "order"])
+    assert (service.post().status, effects()) == (201, ["line", "order"])
 
 
 def test_another_session_can_write_after_a_failed_statement(service):
@@ -110,7 +110,7 @@ def test_another_session_can_write_after_a_failed_statement(service):
     assert (service.post().status, effects()) == (201, ["error report"])
 
 
-def test_commit_after_a_failed_statement_rolls_back_as_in_postgresql(service, keyed):
+def test_commit_after_a_failed_statement_rolls_back_as_in_postgresql(service):
     @service.handle
     def handler(context):
         with service.engine.begin() as connection:
@@ -119,7 +119,7 @@ def test_commit_after_a_failed_statement_rolls_back_as_in_postgresql(service, ke
                 write(connection, "order")
         context.write("later")
 
-    assert (service.post(keyed).status, effects()) == (201, ["later"])
+    assert (service.post().status, effects()) == (201, ["later"])
 
 
 def test_savepoint_of_the_handler_can_have_any_name(service):
@@ -137,11 +137,6 @@ def test_savepoint_of_the_handler_can_have_any_name(service):
     assert (service.post().status, effects()) == (201, ["first"])
 
 
-def test_commit_in_a_text_without_a_key_commits_nothing(service):
-    service.handle(lambda context: context.execute(f"{insert('order')}; COMMIT"))
-    assert (service.post(key=False).status, effects()) == (500, [])
-
-
 def test_session_in_autocommit_mode_needs_no_commit(service):
     @service.handle
     def handler(context):
@@ -152,18 +147,6 @@ def test_session_in_autocommit_mode_needs_no_commit(service):
     assert (service.post().status, effects()) == (201, ["order"])
 
 
-def test_write_without_a_commit_is_rolled_back_with_a_warning(service, caplog):
-    left_open = []
-
-    @service.handle
-    def handler(context):
-        left_open.append(service.session())
-        write(left_open[0], "order")
-
-    assert (service.post().status, effects()) == (201, [])
-    assert "Commit in the handler" in caplog.text
-
-
 def leave_open(service, statement):
     connection = service.engine.connect()
     service.left_open = connection.begin()
@@ -171,11 +154,9 @@ def leave_open(service, statement):
 
 
 @pytest.mark.parametrize("statement", [insert("order"), "SELECT add_effect('order')"])
-def test_success_with_a_write_on_an_open_connection_commits_nothing(
-    service, keyed, statement, caplog
-):
+def test_success_with_a_write_on_an_open_connection_commits_nothing(service, statement, caplog):
     service.handle(lambda context: context.write("first") or leave_open(service, statement))
-    assert (service.post(keyed).status, effects()) == (500, [])
+    assert (service.post().status, effects()) == (500, [])
     assert "neither committed nor closed" in caplog.text
     assert "atomic: False" in caplog.text
 
@@ -194,7 +175,7 @@ def test_connection_can_stay_open_if_it_has_nothing_to_commit(service, statement
 
 
 @pytest.mark.parametrize("kind", ["flask"])
-def test_failed_copy_keeps_the_other_writes(service, keyed):
+def test_failed_copy_keeps_the_other_writes(service):
     @service.handle
     def handler(context):
         context.write("first")
@@ -203,11 +184,11 @@ def test_failed_copy_keeps_the_other_writes(service, keyed):
             cursor.copy_expert("COPY effects FROM STDIN", io.StringIO("undone\nfirst\n"))
         context.write("later")
 
-    assert (service.post(keyed).status, effects()) == (201, ["first", "later"])
+    assert (service.post().status, effects()) == (201, ["first", "later"])
 
 
 @pytest.mark.parametrize("kind", ["flask"])
-def test_rollback_behind_the_back_of_the_package_commits_nothing(service, keyed):
+def test_rollback_behind_the_back_of_the_package_commits_nothing(service):
     @service.handle
     def handler(context):
         context.write("first")
@@ -216,7 +197,7 @@ def test_rollback_behind_the_back_of_the_package_commits_nothing(service, keyed)
         with contextlib.suppress(Exception):
             context.write("later")
 
-    assert (service.post(keyed).status, effects()) == (500, [])
+    assert (service.post().status, effects()) == (500, [])
 
 
 @pytest.mark.parametrize("kind", ["flask"])
@@ -243,7 +224,7 @@ def test_nested_transaction_that_is_left_open_is_rolled_back(service):
         left_open[0].begin_nested()
         write(left_open[0], "undone")
 
-    assert (service.post().status, effects()) == (201, ["kept"])
+    assert (service.post().status, effects()) == (500, [])
     assert not left_open[0].in_transaction()
 
 
@@ -259,15 +240,3 @@ def test_error_response_cannot_rest_on_a_lost_write(service, reads_on, status):
         return Response(409)
 
     assert (service.post(new_key()).status, effects()) == (status, [])
-
-
-@pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
-def test_stream_does_not_begin_after_a_lost_write(service):
-    @service.handle
-    def handler(context):
-        with service.session() as outer:
-            write(outer, "undone")
-            context.write("lost")
-        return Response(200, {"Content-Type": "text/csv"}, ["a\n", "b\n"])
-
-    assert (service.post(key=False).status, effects()) == (500, [])

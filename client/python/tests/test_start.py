@@ -1,4 +1,4 @@
-"""The options that a new user has to choose, and the warnings at the start."""
+"""The defaults, and the errors and warnings at the start."""
 
 import json
 
@@ -7,8 +7,9 @@ import fastapi
 import flask
 import pytest
 import sqlalchemy
+from database import effects
 from django.conf import settings
-from services import URL
+from services import URL, Response
 from sqlalchemy.ext.asyncio import create_async_engine
 from test_warnings import warnings_in
 
@@ -31,10 +32,8 @@ def install(way, is_async=True, **options):
     if way == "django":
         named = {f"IDEMPOTENCY_{name.upper()}": value for name, value in options.items()}
         with django.test.override_settings(**named):
-            assert hasattr(settings, "IDEMPOTENCY_ATOMIC") == ("atomic" in options)
             pg_idempotency.django.IdempotencyMiddleware(str)
         return
-    options = {"transaction_without_key": False, **options}
     engine = sqlalchemy.create_engine(URL)
     if way == "flask":
         pg_idempotency.flask.idempotency(flask.Flask(__name__), engine, str, **options)
@@ -48,20 +47,17 @@ def install(way, is_async=True, **options):
 
 @pytest.mark.all_frameworks
 @pytest.mark.parametrize("way", WAYS)
-def test_one_transaction_gets_one_warning_until_the_user_has_chosen(way, caplog):
-    install(way, atomic=True)
-    install(way, atomic=False, routes=ONE_ATOMIC_ROUTE)
+def test_defaults_get_no_warning(way, caplog):
+    install(way, is_async=False)
     assert warnings_in(caplog) == []
-    install(way)
-    install(way)
-    (line,) = warnings_in(caplog)
-    option = "IDEMPOTENCY_ATOMIC = " if way == "django" else "atomic="
-    assert "failed logins" in line and f"{option}False" in line and f"{option}True" in line
 
 
-def test_attribute_of_the_middleware_is_a_choice(caplog):
-    type("Chosen", (pg_idempotency.django.IdempotencyMiddleware,), {"atomic": True})(str)
-    assert warnings_in(caplog) == []
+def test_django_has_own_commits_without_its_setting(start):
+    service = start("django")
+    service.handle(lambda context: context.write("failed login") or Response(401))
+    with django.test.override_settings():
+        del settings.IDEMPOTENCY_ATOMIC
+        assert (service.post().status, effects()) == (401, ["failed login"])
 
 
 @pytest.mark.parametrize("way", ["protect", "route class"])
@@ -86,26 +82,12 @@ def test_synchronous_engine_gets_its_warning_when_a_function_chooses_one_transac
     assert ["async def" in line for line in warnings_in(caplog)] == [True]
 
 
-@pytest.mark.parametrize("choice", [True, False, None])
-@pytest.mark.parametrize("rules", [{"atomic": True}, {"atomic": False, "routes": ONE_ATOMIC_ROUTE}])
-@pytest.mark.parametrize("way", ["flask", "route class"])
 @pytest.mark.all_frameworks
-def test_transaction_without_a_key_gets_a_warning_unless_it_is_chosen(way, rules, choice, caplog):
-    def install_with(**options):
-        if way == "flask":
-            engine = sqlalchemy.create_engine(URL)
-            pg_idempotency.flask.idempotency(flask.Flask(__name__), engine, str, **options)
-        else:
-            engine = create_async_engine("postgresql+asyncpg://")
-            pg_idempotency.fastapi.idempotency(engine, str, **options)
-
-    install_with(transaction_without_key=choice, **rules)
-    install_with(atomic=False)
-    assert warnings_in(caplog) == []
-    install_with(**rules)
-    install_with(**rules)
-    (line,) = warnings_in(caplog)
-    assert "failed logins" in line and "transaction_without_key=False" in line
+@pytest.mark.parametrize("way", ["flask", "protect", "route class"])
+def test_transaction_without_a_key_is_refused_with_the_remedy(way):
+    install(way, transaction_without_key=False)
+    with pytest.raises(ValueError, match="Remove the option.*transaction of its own"):
+        install(way, transaction_without_key=True)
 
 
 @pytest.mark.all_frameworks
@@ -118,11 +100,16 @@ def test_unknown_format_of_keys_fails_at_the_start(way):
 def test_setting_of_django_chooses_the_format_of_keys(start):
     service = start("django")
     service.handle(lambda context: context.write("order"))
-    with django.test.override_settings(IDEMPOTENCY_KEY_FORMAT="text"):
-        assert service.post("order-1").status == 201
+    with django.test.override_settings(IDEMPOTENCY_KEY_FORMAT="uuid"):
+        assert service.post("order-1").status == 400
 
 
-@pytest.mark.parametrize("key_format, count", [(None, 1), ("uuid", 1), ("text", 0)])
+def test_any_text_is_a_key_by_default(service):
+    service.handle(lambda context: context.write("order"))
+    assert [service.post("order-1").is_replay for _ in range(2)] == [False, True]
+
+
+@pytest.mark.parametrize("key_format, count", [(None, 0), ("uuid", 1), ("text", 0)])
 def test_log_names_the_option_if_another_format_could_help(start, kind, key_format, count, caplog):
     service = start(kind, key_format=key_format)
     service.handle(lambda context: None)

@@ -14,8 +14,8 @@ def statements_during(read_log, request):
 
 
 @pytest.mark.parametrize("kind", WITH_SQLALCHEMY)
-def test_request_without_a_key_and_a_transaction_runs_no_statement_of_ours(server_log, start, kind):
-    service = start(kind, transaction_without_key=False)
+def test_request_without_a_key_runs_no_statement_of_ours(server_log, start, kind):
+    service = start(kind)
     service.handle(lambda context: context.write(service.runs))
     service.post(False)
     statements = statements_during(server_log, lambda: service.post(False))

@@ -24,7 +24,6 @@ else:
         engine,
         principal=lambda request: request.headers["user"],
         atomic=WAY != "own commits",
-        transaction_without_key=False,
     )
 
 

@@ -21,10 +21,7 @@ Session = idempotency(
     app,
     engine,
     principal=lambda request: request.headers.get("X-User", 42),
-    key_format="text",
-    atomic=False,
     routes={"POST /payments": {"key_required": True}, **last_rules},
-    transaction_without_key=False,
 )
 
 

@@ -15,7 +15,7 @@ from pg_idempotency.flask import idempotency
 app = Flask(__name__)
 engine = create_engine("postgresql+psycopg2://")
 user = str(uuid.uuid4())
-idempotency(app, engine, principal=lambda request: user, transaction_without_key=False)
+idempotency(app, engine, principal=lambda request: user, atomic=True)
 
 
 @app.post("/undone")

@@ -67,6 +67,7 @@ def create_app():
             SECRET_KEY="for tests",
             ROOT_URLCONF=__name__,
             ALLOWED_HOSTS=["*"],
+            IDEMPOTENCY_ATOMIC=True,
             INSTALLED_APPS=["django.contrib.sessions"],
             DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "extension"}},
             MIDDLEWARE=[

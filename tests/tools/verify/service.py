@@ -34,7 +34,7 @@ def create_app(url):
     engine, other = (
         sqlalchemy.create_engine(url, poolclass=sqlalchemy.pool.NullPool) for _ in range(2)
     )
-    idempotency(app, engine, principal, transaction_without_key=False)
+    idempotency(app, engine, principal, atomic=True)
     app.seen = []  # the headers of each request
     app.ended = threading.Event()
     responses, both_copies = {}, threading.Barrier(2)

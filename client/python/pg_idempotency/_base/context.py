@@ -13,10 +13,6 @@ class _Exchange(Protocol):
     """The members of exchange.Exchange that the class Idempotency below calls and documents."""
 
     @property
-    def attempt_number(self) -> int:
-        """Implements Idempotency.attempt."""
-
-    @property
     def correlation_id(self) -> str:
         """Implements Idempotency.correlation_id."""
 
@@ -44,8 +40,8 @@ class Idempotency:
 
     @property
     def attempt(self) -> int:
-        """1 in the first run of the handler, and 2 if it runs again after a conflict."""
-        return self._exchange.attempt_number
+        """Always 1, because a handler runs once per request."""
+        return 1
 
     @property
     def correlation_id(self) -> str:
@@ -55,8 +51,8 @@ class Idempotency:
     def key(self, purpose: str) -> str:
         """A key for a call to another service, such as key('charge') for a payment provider.
 
-        The result is the same in every attempt and every retry of this request. If the request has
-        no Idempotency-Key, each call returns a new random key.
+        The result is the same in every retry of this request. If the request has no
+        Idempotency-Key, each call returns a new random key.
         """
         return self._exchange.derived_key(purpose)
 

@@ -1,16 +1,8 @@
 """Errors of the database, and Doomed, the error for a request that cannot commit."""
 
-import time
 from collections.abc import Iterator
 
-clock = time.monotonic
-
 _MISSED_DEADLINE = "pg_idempotency_missed_deadline"  # an attribute of an error
-
-
-def now() -> float:
-    """The clock for the length of an attempt. Tests replace clock."""
-    return clock()
 
 
 class Doomed(RuntimeError):
@@ -36,7 +28,7 @@ class MissingGrant(Doomed):
 
 
 class DatabaseFailure(Exception):
-    """An error of a driver or an ORM, with the facts that decide about another attempt."""
+    """An error of a driver or an ORM, with the facts that decide whether it is temporary."""
 
     def __init__(self, error: BaseException, is_lost: bool = False) -> None:
         self.error = self.__cause__ = error
@@ -46,7 +38,6 @@ class DatabaseFailure(Exception):
         self.has_missed_deadline = any(_MISSED_DEADLINE in vars(one) for one in _causes_of(error))
         self.during_commit = False
         self.is_discarded = False  # we close the connection, because it is read-only
-        self.noticed_at = now()
 
     def __str__(self) -> str:
         first_line = str(self.error).partition("\n")[0]

@@ -17,12 +17,13 @@ from django.db.backends.utils import CursorWrapper
 
 from pg_idempotency._base import callers
 from pg_idempotency._base.failure import sqlstate_of
-from pg_idempotency._django import private
+from pg_idempotency._django import outer_commit, private
 from pg_idempotency._django.lease import Lease
 from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.outer_commit import OuterCommit
 from pg_idempotency._own_commits.raw_access import StandIn, mark_for
 from pg_idempotency._own_commits.statements import Call, is_plain_read
-from pg_idempotency._own_commits.watcher import HAS_WRITTEN, Watcher, active_watcher
+from pg_idempotency._own_commits.watcher import Watcher, active_watcher
 from pg_idempotency._own_commits.watcher import current_watcher, note_work_after_mark
 from pg_idempotency._own_commits.watcher import rolling_back_after_error, watched_by
 from pg_idempotency._sql.driver import Driver, LentCursor, lend
@@ -63,13 +64,15 @@ class DjangoConnections(Connections):
         with _lock:
             _watch_all_connections()
 
-    def is_enclosed(self) -> bool:
-        return bool(connections[self._using].in_atomic_block)
+    def is_in_test_transaction(self) -> bool:
+        return private.django_is_in_test_case(connections[self._using])
 
-    def has_unseen_open_writes(self) -> bool:
-        """Earlier middleware can have begun a transaction. We see no statement after the mark."""
-        opened = (one for one in connections.all() if private.django_native(one) is not None)
-        return any(_has_open_writes(_driver_of(one, self.store)) for one in opened)
+    def follow_open_work(self, outer: OuterCommit, has_written: Callable[[Driver], bool]) -> None:
+        for connection in connections.all(initialized_only=True):
+            if private.django_native(connection) is not None:
+                driver = _driver_of(connection, self.store)
+                if has_written(driver):
+                    outer_commit.follow(connection, driver, outer)
 
     def run_alone[T](self, function: Callable[[Query], T]) -> T:
         connection = connections[self._using]
@@ -128,15 +131,6 @@ class DjangoConnections(Connections):
 def _driver_of(connection: Any, store: Store) -> Driver:
     native = private.django_native(connection)
     return Driver(native, native, connection.vendor == "postgresql", store.database_timeout)
-
-
-def _has_open_writes(driver: Driver) -> bool:
-    if not driver.is_postgresql or driver.is_closed or driver.has_left_transaction:
-        return False
-    try:
-        return bool(driver.rows(HAS_WRITTEN))
-    except Exception:  # the transaction has failed, so it commits nothing
-        return False
 
 
 def _is_free(connection: Any, store: Store) -> bool:
@@ -244,6 +238,11 @@ class DjangoWatch:
         return watched
 
     def commit(self, connection: Any, send_commit: Callable[[], object]) -> None:
+        left_open = outer_commit.take_transaction(connection)
+        with left_open.committing() if left_open else contextlib.nullcontext():
+            self._commit_with_mark(connection, send_commit)
+
+    def _commit_with_mark(self, connection: Any, send_commit: Callable[[], object]) -> None:
         watcher = _watcher()
         if watcher is None or private.django_native(connection) is None:
             note_work_after_mark()
@@ -253,7 +252,12 @@ class DjangoWatch:
         with connection.wrap_database_errors:
             watcher.commit(driver, send_commit, _has_keys(watcher, connection))
 
+    def before_close(self, connection: Any) -> None:
+        if left_open := outer_commit.take_transaction(connection):
+            left_open.note_rollback()
+
     def before_rollback(self, connection: Any) -> None:
+        self.before_close(connection)
         watcher = _watcher()
         if watcher is not None:
             watcher.note_end(_driver_of(connection, watcher.connections.store))

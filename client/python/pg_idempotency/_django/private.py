@@ -143,6 +143,9 @@ class DjangoWatch(Protocol):
     def before_rollback(self, connection: Any) -> None:
         """Its transaction ends with ROLLBACK."""
 
+    def before_close(self, connection: Any) -> None:
+        """It closes or goes back to its pool, which ends its transaction too."""
+
     def hook_before_others(self) -> Callable[[], object] | None:
         """Returns a function that has to run before a hook of on_commit(), if any."""
 
@@ -156,11 +159,15 @@ class DjangoWatch(Protocol):
 def django_watch(kind: Any, watch: DjangoWatch) -> None:
     """Changes the base class of connections, because each thread has objects of its own."""
     prepare_cursor, commit, roll_back = kind._prepare_cursor, kind._commit, kind._rollback
-    connect, on_commit = kind.connect, kind.on_commit
+    connect, close, on_commit = kind.connect, kind.close, kind.on_commit
 
     def watched_connect(self: Any) -> None:
         with watch.connecting():
             connect(self)
+
+    def watched_close(self: Any) -> None:
+        watch.before_close(self)
+        close(self)
 
     def watched_roll_back(self: Any) -> None:
         watch.before_rollback(self)
@@ -186,6 +193,7 @@ def django_watch(kind: Any, watch: DjangoWatch) -> None:
     kind._commit = lambda self: watch.commit(self, lambda: commit(self))
     kind._rollback = watched_roll_back
     kind.connect = functools.wraps(connect)(watched_connect)
+    kind.close = functools.wraps(close)(watched_close)
     kind.on_commit = functools.wraps(on_commit)(watched_on_commit)
     kind.connection = property(get_native, set_native)
 
@@ -244,6 +252,10 @@ def django_is_unused(connection: Any) -> bool:
     return isinstance(vars(connection).get("ensure_connection"), DjangoUnused)
 
 
+def django_is_in_test_case(connection: Any) -> bool:
+    return any(block._from_testcase for block in connection.atomic_blocks)
+
+
 def django_is_lent(connection: Any) -> bool:
     return "_commit" in vars(connection)
 
@@ -251,28 +263,6 @@ def django_is_lent(connection: Any) -> bool:
 def django_read_form(request: HttpRequest) -> QueryDict | None:
     """The fields of the form if somebody has read them, or else None."""
     return vars(request).get("_post")
-
-
-def django_upload_restorer(request: HttpRequest) -> Callable[[], None]:
-    """Returns a function that lets a view choose its upload handlers and read its files again."""
-    attributes = vars(django_plain_request(request))
-    was_parsed = "_files" in attributes
-    handlers = list(attributes.get("_upload_handlers", ()))
-
-    def restore() -> None:
-        parsed = attributes["_files"].lists() if "_files" in attributes else ()
-        files = [file for _, of_field in parsed for file in of_field]
-        if was_parsed:
-            for file in files:
-                file.seek(0)
-            return
-        for file in files:
-            file.close()
-        attributes.pop("_post", None)
-        attributes.pop("_files", None)
-        attributes["_upload_handlers"] = list(handlers)  # Django fills an empty list by itself
-
-    return restore
 
 
 def django_plain_request(request: HttpRequest) -> HttpRequest:

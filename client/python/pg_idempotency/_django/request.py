@@ -184,12 +184,10 @@ def _keep(request: HttpRequest, attribute: str, read: Callable[[int], bytes], li
 def _body_of(request: HttpRequest) -> Body | None:
     """Returns None for an upload whose bytes are gone."""
     is_upload = request.content_type == MULTIPART
-    is_unread = not private.django_has_read_body(request)
-    if _is_long_but_allowed(request) or (is_upload and is_unread):
-        body = _keep(request, BODY, request.read, _limit_of(request))
-        if _exceeds_limit_of_django(body.size) and not is_upload:
-            raise RequestDataTooBig("Request body exceeded settings.DATA_UPLOAD_MAX_MEMORY_SIZE.")
-        return body
+    # Django's limit applies only to request.body, so a view that streams can take a longer body.
+    is_long = _is_long_but_allowed(request) or _exceeds_limit_of_django(_length_of(request) or 0)
+    if (is_long or is_upload) and not private.django_has_read_body(request):
+        return _keep(request, BODY, request.read, _limit_of(request))
     try:
         body = Body(request.body)
     except RequestDataTooBig, RawPostDataException:

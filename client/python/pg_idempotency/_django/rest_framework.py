@@ -6,6 +6,7 @@ result. The view authenticates again only where that could give another result.
 
 import contextlib
 import functools
+import re
 import sys
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -14,14 +15,14 @@ from django.db import connections
 from django.http import HttpRequest
 
 from pg_idempotency._django import private
-from pg_idempotency._django.view import NOT_STATE
-from pg_idempotency._exchange.handler import watch
 from pg_idempotency._sql.sql_text import ONLY_CALLS, text_of
 
 KEPT = "idempotency_authentication"  # an attribute of the request
 # These methods run between ours and the view's authentication, so an override can choose a tenant.
 BEFORE_AUTHENTICATION = ("dispatch", "initial", "perform_authentication")
 FRAMEWORK = ("django.views.", "rest_framework.")
+# The attributes of a request that belong to Django or to us, and not to a middleware.
+NOT_STATE = re.compile(r"_|[A-Z]|idempotency|(environ|headers|resolver_match|scope|session)$")
 
 
 def is_api_view(function: object) -> bool:
@@ -47,7 +48,6 @@ class Authentication:
         self._changes_of_view: dict[str, Any] = {}
         self._is_valid_for_view = False
         self._inputs: dict[str, Any] = {}
-        self._is_user_unchanged: Callable[[], bool] | None = None  # since the view first got it
 
     def user(self) -> Any:
         session_user = getattr(self._request, "user", None)
@@ -67,7 +67,7 @@ class Authentication:
         elif self._fits(api_request):
             self._hand_over(api_request)
         else:
-            self._repeat(authenticate)
+            authenticate()
 
     def _record(self, authenticate: Callable[[], None]) -> None:
         view = self._view
@@ -95,32 +95,13 @@ class Authentication:
     def _fits(self, api_request: Any) -> bool:
         if not self._is_valid_for_view or _way_of(api_request) != _way_of(self._view.request):
             return False
-        if _inputs_of(self._request) != self._inputs:
-            return False
-        return self._is_user_unchanged is None or self._is_user_unchanged()
+        return _inputs_of(self._request) == self._inputs
 
     def _hand_over(self, api_request: Any) -> None:
         vars(api_request.parser_context["view"]).update(self._changes_of_view)
         private.rest_framework_update(api_request, self._changes_of_request)
         if self._error is not None:
             raise self._error
-        if self._is_user_unchanged is None:  # a rollback does not undo what the view does to it
-            self._is_user_unchanged = watch([api_request.user, api_request.auth])
-
-    def _repeat(self, authenticate: Callable[[], None]) -> None:
-        """An earlier attempt may have used up the credential. That refusal must not be stored."""
-        exceptions = sys.modules["rest_framework.exceptions"]
-        try:
-            authenticate()
-        except exceptions.APIException as error:
-            context = getattr(self._request, "idempotency", None)
-            if context is None or context.attempt == 1:
-                raise
-            busy = exceptions.APIException(
-                "The server is busy. Retry later.", "service_unavailable"
-            )
-            busy.status_code = 503
-            raise busy from error
 
 
 @functools.cache  # once

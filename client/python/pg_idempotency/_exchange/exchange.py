@@ -18,7 +18,7 @@ from pg_idempotency._base.keys import derived_key
 from pg_idempotency._base.log import RequestLog, quoted
 from pg_idempotency._exchange import keyed_transaction
 from pg_idempotency._exchange.excluded_steps import ExcludedSteps
-from pg_idempotency._exchange.handler import Attempt, Ending, Handler, Handling, Outcome, Roots
+from pg_idempotency._exchange.handler import Attempt, Ending, Handler, Handling, Outcome
 from pg_idempotency._exchange.handler import Unavailable, unavailable
 from pg_idempotency._exchange.messages import EndlessStream, FrameworkResponse, HandlerResponse
 from pg_idempotency._exchange.messages import KeyedRequest, OwnResponse, Response, Route
@@ -29,13 +29,18 @@ from pg_idempotency._exchange.turns import Turns
 from pg_idempotency._fingerprint import forms
 from pg_idempotency._fingerprint.limits import BeyondLimit
 from pg_idempotency._own_commits.connections import Connections
-from pg_idempotency._own_commits.exchange import ENCLOSED, OwnCommits
+from pg_idempotency._own_commits.exchange import IN_TEST_CASE, OwnCommits
 from pg_idempotency._store.store import Reply, current_role
 from pg_idempotency._transaction.transaction import Database, Hook
 
 NO_USER = (
     "got an Idempotency-Key, which has no effect, because principal() returned None. If the caller "
     "had valid credentials, let principal() check them. To protect visitors, add the option guest."
+)
+REQUIRED_KEY_WITHOUT_USER = (
+    "requires a key, and refused a request with a key because principal() found no user. If the "
+    "caller had valid credentials, let principal() check them. To protect visitors, add the option "
+    "guest. If the route needs no protection, give it the rule exclude."
 )
 PARTIAL_BODY = (
     "got an Idempotency-Key, but the package saw only a part of the body that the client had "
@@ -57,13 +62,15 @@ LOST_COOKIE = (
     "credential, list it in replay_cookies. A login belongs on a route with exclude."
 )
 WRONG_KEY_FORMAT = (
-    "refused a key because of its format. To accept any key, set key_format='text', or in Django "
+    "refused a key because of its format, which the option key_format or the setting of that name "
+    "in PostgreSQL has chosen. To accept any key, set key_format='text', or in Django "
     "IDEMPOTENCY_KEY_FORMAT = 'text'. With 'uuid', keys can be UUIDs of any version."
 )
 BEYOND_LIMIT = (
-    "refused a body with more than {limit}. If your clients need such bodies and the process has "
-    "the memory, raise max_body_values, or in Django IDEMPOTENCY_MAX_BODY_VALUES. The limits on "
-    "bytes of JSON and of text stop growing at 64 MiB."
+    "refused a body with more than {limit}. The package has to parse an upload, a form with the "
+    "hidden field, and each body of a route with ignored_fields. If your clients need such bodies "
+    "and the process has the memory, raise max_body_values, or in Django "
+    "IDEMPOTENCY_MAX_BODY_VALUES. The limits on bytes of JSON and of text stop growing at 64 MiB."
 )
 ANY_KEY = "1 to 255 visible characters"  # in the detail of a 400, if the format is text already
 OUTCOME_UNKNOWN = (
@@ -89,9 +96,8 @@ class Exchange[R: FrameworkResponse]:
         runner: Runner,
         route: Route,
         correlation_id: str | None,
-        connections: Connections | None = None,
+        connections: Connections,
     ) -> None:
-        """Only a route with own commits needs connections."""
         self.route = route
         self.log = RequestLog(route.action, correlation_id or str(uuid.uuid4()), route.name)
         self.log.has_warnings = not route.rules.exclude
@@ -106,7 +112,6 @@ class Exchange[R: FrameworkResponse]:
 
     @property
     def attempt(self) -> Attempt[HandlerResponse[R]]:
-        """The latest one of the handler."""
         return self.handling.attempt
 
     @property
@@ -118,15 +123,12 @@ class Exchange[R: FrameworkResponse]:
         """Whether a keyed handler is running with them."""
         return self._own_commits is not None
 
-    async def respond(
-        self, request: KeyedRequest, handler: Handler[R], roots: Roots
-    ) -> Response[R]:
+    async def respond(self, request: KeyedRequest, handler: Handler[R]) -> Response[R]:
         """Returns the response to a keyed request.
 
-        The handler can run more than once, unless it changes one of the objects from roots().
         Raises OwnField if the caller has to respond as without a key.
         """
-        self.handling.request, self.handling.roots = request, roots
+        self.handling.request = request
         if request.has_partial_body:
             self.log.warn(PARTIAL_BODY)
         self._is_responding = True
@@ -139,6 +141,18 @@ class Exchange[R: FrameworkResponse]:
             raise
         finally:
             self._is_responding = False
+
+    def refusal_without_user(self, header: str | None) -> OwnResponse | None:
+        """Returns the 401 for a key that the route requires and that nobody owns, or else None.
+
+        The client of such a route relies on its key, so it would retry an unprotected write.
+        """
+        if header is None or not self.route.rules.key_required:
+            return None
+        self.log.warn(REQUIRED_KEY_WITHOUT_USER)
+        code, detail = "unknown_principal", "An Idempotency-Key needs a user. Sign in, and retry."
+        error_url = self._database.store.error_url
+        return self._refusal(problem(401, code, detail, self.correlation_id, error_url), code)
 
     def too_large(self, error: Exception) -> OwnResponse:
         if isinstance(error, BeyondLimit):
@@ -201,8 +215,6 @@ class Exchange[R: FrameworkResponse]:
 
     async def _current_role(self) -> str | None:
         """The store knows only the role of an earlier request, and each tenant can have its own."""
-        if self._connections is None:
-            return None
         run_alone = self._connections.run_alone
         try:
             return await self._runner.query(lambda: run_alone(current_role))
@@ -213,7 +225,7 @@ class Exchange[R: FrameworkResponse]:
         """Returns False if a concurrent retry has waited for as long as it would in the server."""
         if _turns.try_turn(identity):
             return True
-        if self._connections is None or self.route.rules.atomic or self.route.in_steps:
+        if self.route.rules.atomic or self.route.in_steps:
             await self._runner.query(self._database.release_connection)
         else:  # own commits leave the application's sessions as they are
             await self._runner.query(self._connections.release)
@@ -234,11 +246,10 @@ class Exchange[R: FrameworkResponse]:
             self._steps = Steps(self.handling, members)
             return await self._steps.run_handler(handler)
         if not self.route.rules.atomic:
-            assert self._connections is not None
-            if not self._connections.is_enclosed():
+            if not self._connections.is_in_test_transaction():
                 self._own_commits = OwnCommits(self.handling, self._connections, members)
                 return await self._own_commits.run_handler(handler)
-            self.log.warn(ENCLOSED)
+            self.log.warn(IN_TEST_CASE)
         return await keyed_transaction.run_handler(self.handling, members, handler)
 
     async def _response_to(
@@ -246,7 +257,7 @@ class Exchange[R: FrameworkResponse]:
     ) -> Response[R]:
         ending, reply = outcome.ending, outcome.reply
         if ending is Ending.COMMITTED:
-            self.handling.attempt = outcome.attempt  # an earlier one, if its COMMIT had no reply
+            self.handling.attempt = outcome.attempt
             if not self.handling.has_secret(outcome.attempt):
                 self._warn_of_lost_cookie(outcome.result)
             await self.handling.run_hooks()
@@ -298,10 +309,6 @@ class Exchange[R: FrameworkResponse]:
 
     def context(self) -> Idempotency:
         return Idempotency(self)
-
-    @property
-    def attempt_number(self) -> int:
-        return self.attempt.number
 
     @property
     def correlation_id(self) -> str:

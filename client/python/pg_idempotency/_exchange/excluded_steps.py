@@ -22,8 +22,6 @@ _is_in_step = contextvars.ContextVar("is_in_step", default=False)
 
 
 class ExcludedSteps[R: FrameworkResponse]:
-    """As with any request without a key, nothing runs twice."""
-
     def __init__(self, handling: Handling[R]) -> None:
         self._handling = handling
         self._database = handling.database
@@ -58,7 +56,7 @@ class ExcludedSteps[R: FrameworkResponse]:
         try:
             await runner.begin(transaction.open_step_without_key)
             result = await run_in(transaction, work)
-            await runner.query(lambda: transaction.close_without_key(is_error=False))
+            await runner.query(transaction.close_step_without_key)
             await runner.query(transaction.commit)
         except DatabaseFailure as failure:
             raise failure.error  # the handler gets the error of its driver

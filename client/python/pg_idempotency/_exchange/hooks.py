@@ -21,7 +21,7 @@ class Hooks:
         self._lock = threading.Lock()
         self._waiting: collections.deque[Hook] = collections.deque()
         self._take_late_hook: Callable[[Hook], None] | None = None  # None while hooks wait here
-        self.is_held = False  # a commit is still to come, so run() does nothing yet
+        self._holds = 0
 
     @property
     def is_empty(self) -> bool:
@@ -41,6 +41,15 @@ class Hooks:
             if self._take_late_hook is None:
                 self._waiting.extendleft(reversed(hooks))
 
+    def hold(self) -> None:
+        """A commit is still to come, so run() does nothing until release() is called."""
+        with self._lock:
+            self._holds += 1
+
+    def release(self) -> None:
+        with self._lock:
+            self._holds -= 1
+
     def drop(self) -> None:
         with self._lock:
             self._waiting.clear()
@@ -53,7 +62,7 @@ class Hooks:
 
     async def run(self, runner: Runner, log: RequestLog) -> None:
         """Calls each hook once, also those that a hook adds. Errors only go into the log."""
-        if self.is_held:
+        if self._holds:
             return
         report = functools.partial(log.error, "a function of on_commit() failed")
         start_at_once = functools.partial(runner.start_late_hook, report=report)

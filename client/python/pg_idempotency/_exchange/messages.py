@@ -96,7 +96,7 @@ class KeyedRequest:
         allows_own_field: bool = False,
     ) -> KeyedRequest:
         """With allows_own_field, the form's idempotency_key may belong to the application."""
-        current, older = fingerprints_of(request, rules.ignored_fields)
+        current, older = fingerprints_of(request, rules.ignored_fields, any(form_keys))
         return cls(
             user=user,
             tenant=tenant,
@@ -303,6 +303,7 @@ def request_members(route: Route, request: KeyedRequest, correlation_id: str) ->
         HOLDS_BACK_OLDER: bool(route.rules.ignored_fields) and not by_script,
         "key": _passable(request.header or ""),
         "key_format": route.key_format,
+        "existing_handler": True,
         "form_keys": [_passable(key) for key in request.form_keys],
         "by_script": by_script,
         "location": request.location,

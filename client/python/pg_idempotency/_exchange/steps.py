@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pg_idempotency._base.failure import Doomed
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._exchange.handler import LOST_SESSION, Attempt, Ending, Handler, Handling
-from pg_idempotency._exchange.handler import Outcome, Unavailable, failed, unavailable
+from pg_idempotency._exchange.handler import Outcome, Unavailable, unavailable
 from pg_idempotency._exchange.keyed_transaction import KeyedTransaction
 from pg_idempotency._exchange.messages import FrameworkResponse, HandlerResponse, OwnResponse
 from pg_idempotency._exchange.messages import response_in
@@ -66,7 +66,7 @@ class Steps[R: FrameworkResponse]:
             return self._handling.for_client(self.refusal)
         if response.error is not None and _ends_retries(response.status):
             detail = "The outcome is not known yet. Retry later with the same key."
-            return failed(self._log, 503, "service_unavailable", detail, response.error)
+            return unavailable(self._log, response.error, detail)
         return await self._store(response)
 
     def _running_attempt(self) -> Attempt[bytes] | None:
@@ -98,10 +98,8 @@ class Steps[R: FrameworkResponse]:
             return Facts({}, attempt.result)
 
         members = {**self._request, "step": name}
-        may_run_again = self._handling.before_first_run()
-        transaction: KeyedTransaction[bytes] = KeyedTransaction(
-            self._database, runner, log, members, may_run_again
-        )
+        transaction: KeyedTransaction[bytes]
+        transaction = KeyedTransaction(self._database, runner, log, members)
         try:
             outcome = await transaction.run(operation)
             result = await self._result_of(outcome, runner, log)
@@ -135,7 +133,9 @@ class Steps[R: FrameworkResponse]:
         return await self._transaction_of_request().run(operation)
 
     def _transaction_of_request(self) -> KeyedTransaction[HandlerResponse[R]]:
-        return KeyedTransaction(self._database, self._handling.runner, self._log, self._request)
+        return KeyedTransaction(
+            self._database, self._handling.runner, self._log, self._request, is_repeatable=True
+        )
 
     def _release_connection(self) -> None:
         """Gives the thread's connection back, because the handler may wait for another service."""

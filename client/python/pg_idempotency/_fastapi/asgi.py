@@ -27,7 +27,7 @@ from pg_idempotency._own_commits.streams import StreamStart
 
 
 class Recording:
-    """The body of a request, which each dependency and each attempt reads from its beginning."""
+    """The body of a request, which each dependency and the endpoint read from its beginning."""
 
     def __init__(self, request: Request) -> None:
         self.body = Body(limit=limit_of(request.headers.get("Content-Type", "")))
@@ -137,10 +137,6 @@ def tasks_inside_of(
 def has_tasks(response: Response) -> bool:
     """Whether background tasks run after it. Their list can be empty."""
     return bool(getattr(response.background, "tasks", response.background))
-
-
-def objects_of_middleware(request: Request) -> list[object]:
-    return [request.scope.get("user"), *request.scope.get("state", {}).values()]
 
 
 def path_of(request: Request) -> bytes:
@@ -279,7 +275,7 @@ def _whole(start: Message, body: bytes, background: Any) -> Response:
 
 
 class StreamEnd(Response):
-    """The last part of a streamed response. The client gets it after the commit."""
+    """The last part of a streamed response. The client gets it after the key is closed."""
 
     message: Message | None = None
     error: Exception | None = None  # that has broken the stream off
@@ -291,21 +287,6 @@ class StreamEnd(Response):
             await send(self.message)
         if self.background:
             await self.background()
-
-
-async def send_stream(response: Response, request: Request) -> StreamEnd:
-    """Sends a response inside of its transaction, because it can use dependencies."""
-    end = StreamEnd(status_code=response.status_code, background=response.background)
-
-    async def send(message: Message) -> None:
-        if message["type"] == "http.response.body" and not message.get("more_body"):
-            end.message = message
-        else:
-            await private.starlette_send(request)(message)
-
-    response.background = None
-    await response(request.scope, request.receive, send)
-    return end
 
 
 async def _start_of(request: Request) -> tuple[bytes, bool]:

@@ -8,12 +8,13 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, cast
 
 import anyio
-from sqlalchemy.util import greenlet_spawn
+from sqlalchemy.util import await_only, greenlet_spawn
 from starlette.concurrency import run_in_threadpool
 
 from pg_idempotency._exchange.runner import Report, Runner
 from pg_idempotency._fastapi import threads
 from pg_idempotency._servers import hang_ups
+from pg_idempotency._sqlalchemy import private
 from pg_idempotency._transaction.event_loops import is_on_event_loop, running_task
 
 
@@ -23,6 +24,7 @@ class LoopRunner(Runner):
     def __init__(self, has_async_engine: bool, admit: Callable[[], Awaitable[None]]) -> None:
         self._begin: Any = greenlet_spawn if has_async_engine else threads.run_to_begin
         self._query: Any = greenlet_spawn if has_async_engine else threads.run_at_once
+        self._run_hook: Callable[..., Awaitable[object]] = run_in_threadpool
         self._admit = admit
         self._has_async_engine = has_async_engine
         self.pause_takes_thread = not has_async_engine  # threads.admitted() can reserve one
@@ -81,13 +83,27 @@ class LoopRunner(Runner):
         return task.result() if task.done() else None
 
     def in_background(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        hang_ups.start_task(coroutine)
+        if running_task() is not None:
+            hang_ups.start_task(coroutine)
+        elif self._task is not None and self._task.get_loop().is_running():
+            self._task.get_loop().call_soon_threadsafe(hang_ups.start_task, coroutine)
+        else:  # the server has stopped
+            coroutine.close()
+
+    def finish(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        if self._has_async_engine and private.sqlalchemy_can_await():
+            await_only(coroutine)
+        elif self._task and not is_on_event_loop() and self._task.get_loop().is_running():
+            self._run_hook = threads.run_at_once  # all of Starlette's threads may be waiting here
+            asyncio.run_coroutine_threadsafe(coroutine, self._task.get_loop()).result()
+        else:
+            self.in_background(coroutine)
 
     async def call_step(self, function: Callable[[], object]) -> object:
         return await _call(function, threads.run_at_once)  # it has a connection, so it cannot wait
 
     async def call_hook(self, function: Callable[[], object]) -> object:
-        return await _call(function, run_in_threadpool)
+        return await _call(function, self._run_hook)
 
     def start_late_hook(self, function: Callable[[], object], report: Report) -> None:
         """A plain function runs in the caller's thread, because all others may be taken."""

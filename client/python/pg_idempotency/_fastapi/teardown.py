@@ -8,13 +8,12 @@ from typing import Any
 
 from pg_idempotency._exchange.handler import Handling
 from pg_idempotency._own_commits.watcher import current_watcher, watched_by
-from pg_idempotency._sqlalchemy import sessions
 
 
 class LateTeardown:
     """Takes the dependencies from our stack. Make it while the handler is still watched.
 
-    They can commit after the key is closed, so it also holds the hooks back until they have ended.
+    They can commit after the response, so it also holds the hooks back until they have ended.
     """
 
     def __init__(
@@ -32,13 +31,12 @@ class LateTeardown:
         self._handling = handling
         self._is_success = status < 400
         self._hooks = handling.attempt.hooks
-        self._hooks.is_held = True
-        has_open_writes = watcher.has_open_writes or sessions.has_unsaved_objects()
-        # If so, the key needs its mark now, so that no retry repeats that work.
-        self.has_work_left = has_open_writes or (self._is_success and not self._hooks.is_empty)
+        self._hooks.hold()
+        # If so, the key needs its mark now, so that no retry repeats those hooks.
+        self.has_work_left = self._is_success and not self._hooks.is_empty
 
     def hand_over(self) -> None:
-        """Call this when the key is closed, or after an exception. FastAPI then ends them."""
+        """Call this when we have the response, or after an exception. FastAPI then ends them."""
         self._outer_stack.push_async_exit(self._run_hooks)
         self._outer_stack.enter_context(watched_by(self._watcher))  # after a 5xx it is still active
         self._outer_stack.push_async_exit(self._dependencies)
@@ -47,5 +45,5 @@ class LateTeardown:
         self, kind: object, error: BaseException | None, traceback: object
     ) -> None:
         if error is None and self._is_success:
-            self._hooks.is_held = False
+            self._hooks.release()
             await self._handling.run_hooks()

@@ -71,7 +71,7 @@ class Body:
 
     def open(self) -> BinaryIO:
         """Returns a new reader. Closing it leaves the body open."""
-        return io.BufferedReader(Reader(self.pieces()))
+        return io.BufferedReader(_BodyReader(self))
 
     def close(self) -> None:
         """Removes the file. A short body stays, for work that outlives its request."""
@@ -90,6 +90,31 @@ class Body:
 
     def __bytes__(self) -> bytes:
         return self.read_at(0, self.size)
+
+
+class _BodyReader(io.RawIOBase):
+    """It can seek, because Django applies its size limit to a chunked body that way."""
+
+    def __init__(self, body: Body) -> None:
+        self._body = body
+        self._position = 0
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        origins = {io.SEEK_SET: 0, io.SEEK_CUR: self._position, io.SEEK_END: self._body.size}
+        self._position = origins[whence] + offset
+        return self._position
+
+    def readinto(self, buffer: Any) -> int:
+        piece = self._body.read_at(self._position, len(buffer))
+        buffer[: len(piece)] = piece
+        self._position += len(piece)
+        return len(piece)
 
 
 class Reader(io.RawIOBase):

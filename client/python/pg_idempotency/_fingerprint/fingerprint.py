@@ -9,11 +9,12 @@ from collections.abc import Iterable, Sequence
 from typing import BinaryIO
 
 from pg_idempotency._fingerprint import bodies, forms
-from pg_idempotency._fingerprint.bodies import URLENCODED, Body, boundary_of, media_type_of
+from pg_idempotency._fingerprint.bodies import MULTIPART, URLENCODED, Body, boundary_of
+from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency._fingerprint.canonical_json import canonical, canonical_rows
 from pg_idempotency._fingerprint.form_parts import Field, File, Form, read_form, without_boundary
 from pg_idempotency._fingerprint.json_outline import may_be_json
-from pg_idempotency._fingerprint.limits import Limits
+from pg_idempotency._fingerprint.limits import BeyondLimit, Limits
 
 IGNORED_IN_FORMS = (
     "/idempotency_key",
@@ -71,22 +72,44 @@ class Request:
     limits: Limits = Limits()
 
 
-def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[str, list[str]]:
-    """Returns today's fingerprint, and the others that a stored key of this request can have."""
-    if request.form:
+def fingerprints_of(
+    request: Request, ignored_fields: Sequence[str], has_form_key: bool = False
+) -> tuple[str, list[str]]:
+    """Returns today's fingerprint, and the others that a stored key of this request can have.
+
+    A body beyond the limits counts as its bytes. Raises TooLarge if those are of no use: the
+    boundary of an upload changes in a retry, and an ignored field must not reach the hash.
+    """
+    is_upload = media_type_of(request.content_type) == MULTIPART
+    needs_parser = is_upload or has_form_key or bool(ignored_fields)
+    if request.form and needs_parser:
         request.form.check(request.content_type, request.limits)
+    with contextlib.ExitStack() as stack:
+        decoded = request.body and bodies.decoded(request.body, request.content_encoding)
+        if decoded is not None:
+            stack.callback(decoded.close)
+        try:
+            return _parsed_fingerprints(request, decoded, ignored_fields)
+        except BeyondLimit:
+            body = decoded or request.body
+            if needs_parser or body is None:
+                raise
+            return _digest(request, request.path, body.pieces()), []
+
+
+def _parsed_fingerprints(
+    request: Request, decoded_body: Body | None, ignored_fields: Sequence[str]
+) -> tuple[str, list[str]]:
     older = older_fingerprints(request)
     if ignored_fields:
         older.append(fingerprint(request))  # for keys from before that rule
     as_sent = fingerprint(request, ignored_fields)
-    body = None if request.body is None else bodies.decoded(request.body, request.content_encoding)
-    if body is None:
+    if decoded_body is None:
         return as_sent, older
-    with contextlib.closing(body):
-        decoded = dataclasses.replace(request, body=body)
-        if ignored_fields:
-            older.append(fingerprint(decoded))
-        return fingerprint(decoded, ignored_fields), [*older, as_sent]
+    decoded = dataclasses.replace(request, body=decoded_body)
+    if ignored_fields:
+        older.append(fingerprint(decoded))
+    return fingerprint(decoded, ignored_fields), [*older, as_sent]
 
 
 def fingerprint(request: Request, ignored_fields: Sequence[str] = ()) -> str:

@@ -7,7 +7,9 @@ import dataclasses
 
 from pg_idempotency._fingerprint import bodies
 
-MAX_BODY_VALUES = 3_000_000
+MAX_BODY_VALUES = 100_000
+# With this many values, the other limits are PARSED_MAX and the two below.
+FULL_SCALE = 3_000_000
 FORM_FIELDS = 300_000
 PART_HEADERS = 4 * 2**20  # bytes
 
@@ -30,15 +32,15 @@ class Limits:
 
     @property
     def fields(self) -> int:
-        return FORM_FIELDS * self.values // MAX_BODY_VALUES
+        return FORM_FIELDS * self.values // FULL_SCALE
 
     @property
     def header_bytes(self) -> int:
-        return PART_HEADERS * self.values // MAX_BODY_VALUES
+        return PART_HEADERS * self.values // FULL_SCALE
 
     @property
     def text_bytes(self) -> int:
-        return min(bodies.PARSED_MAX, bodies.PARSED_MAX * self.values // MAX_BODY_VALUES)
+        return min(bodies.PARSED_MAX, bodies.PARSED_MAX * self.values // FULL_SCALE)
 
     def check_json(self, values: int, size: int) -> None:
         _check(values, self.values, "names and values of JSON")

@@ -5,7 +5,6 @@ tests/versions.sh tests these uses with the oldest and the newest versions.
 
 import copy
 import sys
-from collections.abc import Mapping
 from typing import Any
 
 
@@ -28,7 +27,3 @@ def flask_new_stream(request: Any) -> Any:
 def flask_read_body(request: Any) -> bytes | None:
     """The body if somebody has read and kept it, or else None."""
     return flask_attributes(request).get("_cached_data")
-
-
-def flask_without_json(attributes: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in attributes.items() if name != "_cached_json"}

@@ -23,7 +23,7 @@ from pg_idempotency._fingerprint.bodies import MULTIPART, Body
 from pg_idempotency._fingerprint.fingerprint import ParsedForm, Request
 from pg_idempotency._fingerprint.form_parts import check_fields
 from pg_idempotency._fingerprint.forms import FIELD, TYPES
-from pg_idempotency._fingerprint.limits import Limits
+from pg_idempotency._fingerprint.limits import BeyondLimit, Limits
 from pg_idempotency._flask import private
 from pg_idempotency._servers import wsgi_input
 
@@ -64,8 +64,8 @@ def has_read_form() -> bool:
     return "form" in private.flask_attributes(request)
 
 
-def keep_body(limits: Limits) -> Body:
-    """Reads the body, so that each attempt can read it again. Raises TooLarge."""
+def keep_body() -> Body:
+    """Reads the body, so that the view can read it again. Raises TooLarge."""
     content_type = request.headers.get("Content-Type", "")
     bodies.check_length(content_type, request.headers.get("Content-Length"))
     content = private.flask_read_body(request) or request.environ.get(SHORT_FORM)
@@ -76,13 +76,25 @@ def keep_body(limits: Limits) -> Body:
         body.add_all(bodies.pieces_from(stream.read))
     if wsgi_input.has_broken_off(request.environ):
         raise ClientDisconnected(wsgi_input.BROKEN_OFF)
-    if bodies.media_type_of(content_type) in TYPES:
-        check_fields(content_type, body, limits)
-    set_input(body.open())
+    _set_input(body.open())
     return body
 
 
-def set_input(stream: BinaryIO) -> None:
+def form_keys_of(source: flask.Request, body: Body, limits: Limits) -> list[str]:
+    """Returns the values of the hidden field in the whole form. Raises TooLarge."""
+    if source.mimetype not in TYPES:
+        return []
+    content_type = source.headers["Content-Type"]
+    try:
+        check_fields(content_type, body, limits)
+    except BeyondLimit:  # Werkzeug must not parse it for us
+        if source.mimetype == MULTIPART or any(forms.keys_in_body(content_type, body, limits)):
+            raise
+        return []
+    return source.form.getlist(FIELD)
+
+
+def _set_input(stream: BinaryIO) -> None:
     """The next reader of the body gets this stream."""
     if _has_stream():
         setattr(request, "stream", stream)
@@ -106,12 +118,12 @@ def parsed(body: Body) -> Iterator[flask.Request]:
         flask.Request.close(copy)  # its attribute close belongs to the original
 
 
-def described(source: flask.Request, body: Body, has_header: bool, limits: Limits) -> Request:
+def described(source: flask.Request, body: Body, is_by_field: bool, limits: Limits) -> Request:
     """Returns the request for the fingerprint. If somebody has read a form, its bytes are gone."""
     is_gone = body.size == 0 and bool(source.form or source.files)
     # Stored keys cover only the parts of a long form with the hidden field, and not its bytes.
     is_long_form = source.mimetype in TYPES and (source.content_length or 0) >= forms.START
-    is_gone |= is_long_form and not has_header
+    is_gone |= is_long_form and is_by_field
     form = None
     if is_gone or source.mimetype == MULTIPART:
         files: list[Any] = [
@@ -143,5 +155,5 @@ def _peek() -> bytes:
     while len(start) < forms.START and (piece := next(rest, b"")):
         start += piece
     if start:
-        set_input(io.BufferedReader(bodies.Reader(itertools.chain([bytes(start)], rest))))
+        _set_input(io.BufferedReader(bodies.Reader(itertools.chain([bytes(start)], rest))))
     return bytes(start)

@@ -8,7 +8,7 @@ returned. That suits only own commits, because one transaction would commit too 
 
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
 import flask
 from flask.typing import ResponseReturnValue
@@ -57,9 +57,13 @@ class ResourceView:
         try:
             exchange.send(None)
         except StopIteration as end:
-            self._early_response = end.value
-            raise _EarlyResponse from None
+            self.leave_with(end.value)
         self._exchange = exchange
+
+    def leave_with(self, response: flask.Response) -> NoReturn:
+        """Makes this the response of the whole view, in place of running the method."""
+        self._early_response = response
+        raise _EarlyResponse from None
 
 
 @types.coroutine

@@ -26,9 +26,8 @@ def failure_of(told: Facts, reply: Reply) -> str | None:
     return LOST_KEY if told.members.get("marked") and reply.next == "watch" else None
 
 
-def has_failed(facts: Facts) -> bool:
+def is_failure(status: int) -> bool:
     """The same as in sql/requests/end_attempt.sql."""
-    status: int = facts.members["status"]
     return status >= 500 or status == 408
 
 
@@ -36,7 +35,7 @@ def is_unknown(told: Facts, reply: Reply) -> bool:
     members = told.members
     if reply.problem_code == CODE:
         return True
-    if not has_failed(told) or members.get("temporary"):
+    if not is_failure(members["status"]) or members.get("temporary"):
         return False
     return reply.next == "send" or bool(members.get("marked") and not members.get("single_commit"))
 

@@ -111,7 +111,7 @@ class Driver:
             raise
 
     def log_if_lost(self, error: BaseException) -> None:
-        """Another attempt can hide the loss from the application, so only our log shows it."""
+        """A 503 or a repeated statement hides the loss from the application, so we log it."""
         if self._timeout is not None and self.is_closed and looks_lost(error):
             self._log_loss(message_of(error))
 

@@ -4,6 +4,7 @@ We watch the engine's dialect, because each statement and each commit passes thr
 """
 
 import asyncio
+import contextlib
 import functools
 import os
 import threading
@@ -18,13 +19,14 @@ from sqlalchemy.util import await_only
 from pg_idempotency._base import callers
 from pg_idempotency._base.failure import sqlstate_of
 from pg_idempotency._own_commits.connections import Connections
+from pg_idempotency._own_commits.outer_commit import OuterCommit
 from pg_idempotency._own_commits.raw_access import mark_for
 from pg_idempotency._own_commits.statements import Call
 from pg_idempotency._own_commits.watcher import Watcher, active_watcher, current_watcher, watched_by
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.read_only import DISCARDS_PER_SECOND, READ_ONLY
-from pg_idempotency._sql.sql_text import text_of
-from pg_idempotency._sqlalchemy import private, sessions
+from pg_idempotency._sql.sql_text import Writes, text_of
+from pg_idempotency._sqlalchemy import outer_commit, private
 from pg_idempotency._store.store import Query, Store
 
 CALLS = {
@@ -106,8 +108,11 @@ class EngineConnections(Connections):
 
         return function(query)
 
-    def has_unseen_open_writes(self) -> bool:
-        return sessions.has_unsaved_objects()
+    def follow_open_work(self, outer: OuterCommit, has_written: Callable[[Driver], bool]) -> None:
+        outer_commit.Follower(outer, self.is_for, self._driver_behind).follow(has_written)
+
+    def _driver_behind(self, connection: Connection) -> Driver:
+        return _driver_of(connection.connection, connection.dialect, self.store)
 
     def pause(self, seconds: float) -> None:
         if self.is_async:
@@ -179,20 +184,29 @@ class DialectWatch:
         *rest: Any,
         **more: Any,
     ) -> Any:
-        watcher = self._watcher()
-        if watcher is None:
-            return execute(cursor, sql, *rest, **more)
         context = more.get("context") or rest[-1]
-        driver = self._driver_of(private.sqlalchemy_pooled_of(context))
-        if not watcher.is_active:
-            watcher.note_statement(driver, text_of(sql))
-            return execute(cursor, sql, *rest, **more)
-        if private.sqlalchemy_is_server_side(context):
-            call = Call.BULK  # its rows come after this call
-        with watcher.statement(driver, text_of(sql), call, self._has_keys):
-            return execute(cursor, sql, *rest, **more)
+        pooled = private.sqlalchemy_pooled_of(context)
+        with outer_commit.around_statement(pooled, sql):
+            watcher = self._watcher()
+            if watcher is None:
+                return execute(cursor, sql, *rest, **more)
+            driver, text = self._driver_of(pooled), text_of(sql)
+            if text.writes is not Writes.NO:
+                outer_commit.note_possible_write(watcher, context.root_connection)
+            if not watcher.is_active:
+                watcher.note_statement(driver, text)
+                return execute(cursor, sql, *rest, **more)
+            if private.sqlalchemy_is_server_side(context):
+                call = Call.BULK  # its rows come after this call
+            with watcher.statement(driver, text, call, self._has_keys):
+                return execute(cursor, sql, *rest, **more)
 
     def _commit(self, commit: Callable[[Any], None], pooled: Any) -> None:
+        left_open = outer_commit.take_transaction(pooled)
+        with left_open.committing() if left_open else contextlib.nullcontext():
+            self._commit_with_mark(commit, pooled)
+
+    def _commit_with_mark(self, commit: Callable[[Any], None], pooled: Any) -> None:
         watcher = self._watcher()
         if watcher is None:
             commit(pooled)
@@ -206,6 +220,8 @@ class DialectWatch:
             watcher.commit(self._driver_of(pooled), lambda: commit(pooled), self._has_keys)
 
     def _roll_back(self, roll_back: Callable[[Any], None], pooled: Any) -> None:
+        if left_open := outer_commit.take_transaction(pooled):
+            left_open.note_rollback()
         watcher = self._watcher()
         if watcher is not None:
             watcher.note_end(self._driver_of(pooled))
@@ -280,6 +296,7 @@ def _watch_all_engines(is_async: bool) -> None:
 @functools.cache  # once for all engines
 def _watch_classes() -> None:
     private.sqlalchemy_watch(EngineWatch())
+    outer_commit.listen()
     event.listen(Engine, "prepare_twophase", _mark_first)
     event.listen(Engine, "commit_twophase", _mark_first)
     event.listen(Session, "after_commit", _before_hooks_of_session, insert=True)

@@ -175,9 +175,26 @@ def has_changes(session: Any) -> bool:
     return bool(session.new or session.deleted) or any(map(session.is_modified, session.dirty))
 
 
-def has_unsaved_objects() -> bool:
-    known = list(_known().items())
-    return any(is_still_in(one, use.transaction) and has_changes(one) for one, use in known)
+def engines_of_changes(session: Any) -> dict[type, Any]:
+    """The engine for each class of which the session's next commit would write objects."""
+    changed = [*session.new, *session.deleted, *filter(session.is_modified, session.dirty)]
+    engines = {}
+    for kind in set(map(type, changed)):
+        with contextlib.suppress(Exception):  # the flush reports a class without an engine
+            engines[kind] = session.get_bind(mapper=kind).engine
+    return engines
+
+
+def open_sessions() -> list[Any]:
+    """The sessions that are still in a transaction that this request has begun."""
+    return [one for one, use in list(_known().items()) if is_still_in(one, use.transaction)]
+
+
+def session_of(connection: Any) -> Any:
+    """The session whose transaction a connection is in, or None."""
+    settings = _by_connection.get(connection)
+    transaction = settings.transaction() if settings else None
+    return transaction.session if transaction is not None and transaction.is_active else None
 
 
 def end_open_sessions(commit: bool) -> None:

@@ -18,7 +18,7 @@ from sqlalchemy.engine import Connection, Engine
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import NullPool
 
-from pg_idempotency._base.failure import DatabaseFailure, Doomed, looks_lost
+from pg_idempotency._base.failure import Doomed
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._sql.deadlines import checked_timeout
 from pg_idempotency._sql.driver import Driver
@@ -26,7 +26,7 @@ from pg_idempotency._sqlalchemy import private, sessions
 from pg_idempotency._sqlalchemy.lent import Lender, LentConnection, PoolDialect
 from pg_idempotency._store.store import Store
 from pg_idempotency._transaction.event_loops import running_task
-from pg_idempotency._transaction.guard import Guard, unservable
+from pg_idempotency._transaction.guard import unservable
 from pg_idempotency._transaction.scheduler import Scheduler, TaskScheduler
 from pg_idempotency._transaction.transaction import Database, State, Transaction
 
@@ -50,22 +50,13 @@ OPEN_CONNECTION = (
     "the handler, or use engine.begin(). To discard the writes, call rollback() or close()."
 )
 OPEN_SESSION = (
-    "left writes without a commit, so they were rolled back. Commit in the handler, not after it, "
-    "or give the route the rule atomic: False."
+    "The handler left writes in a session without a commit. Commit in the handler, not after it, "
+    "and put the decorator idempotent above code that commits. To discard the writes, call "
+    "rollback()."
 )
 STRICTER_SESSION = (
     "The handler uses a session that began with a stricter isolation level than the request has."
 )
-COMMIT_OF_CALLER = (
-    "the function below the decorator idempotent left writes without a commit. Put idempotent "
-    "above the code that commits. To discard the writes, call rollback()."
-)
-
-# True while a function with Flask's @idempotent runs. Its caller, such as an outer decorator, may
-# mean to commit the writes that the function leaves open. We roll those writes back first, so the
-# caller would commit nothing and report success. So while this flag is set, _take_back() raises an
-# error for open writes, and does not just warn.
-caller_may_commit = contextvars.ContextVar("caller_may_commit", default=False)
 
 _current: contextvars.ContextVar[EngineTransaction | None]
 _current = contextvars.ContextVar("transaction", default=None)
@@ -145,6 +136,8 @@ class EngineTransaction(Transaction):
         self.lender = Lender(self, self.engine, self.scheduler)
         # The handler's sessions, in the order in which they last took a connection.
         self.sessions: dict[Session, SessionUse] = {}
+        # Those in which it has only called add() or delete(), which takes no connection.
+        self.unconnected_sessions: dict[Session, SessionUse] = {}
         # Whether the engine is in autocommit mode, which the handler's connections then imitate.
         self._is_autocommit = False
         self._database = database
@@ -157,11 +150,11 @@ class EngineTransaction(Transaction):
         # Keeps the handler's connections alive until the request ends. Otherwise the garbage
         # collector could close one of them while another statement uses the real connection.
         self._pooled: list[object] = []
-        self._connect_failure: DatabaseFailure | None = None
 
     def lend_connection(self) -> Connection:
         self.is_used = True
-        lent = self.lender.lend(self.guard or self._connect_for_handler(), self._is_autocommit)
+        assert self.guard is not None
+        lent = self.lender.lend(self.guard, self._is_autocommit)
         dialect: Any = PoolDialect()
         pooled = NullPool(lambda: lent, reset_on_return=None, dialect=dialect).connect()
         pooled.info.update(self._info)
@@ -170,39 +163,8 @@ class EngineTransaction(Transaction):
         lent.user = connection
         return connection
 
-    def failure_behind(self, error: BaseException | None) -> DatabaseFailure | None:
-        if self._connect_failure is not None and self._connect_failure.caused(error):
-            return self._connect_failure
-        return super().failure_behind(error)
-
-    def _connect_for_handler(self) -> Guard:
-        """Begins the transaction of a request without a key, when the handler first connects."""
-        with self.scheduler.mutex:
-            try:
-                self.guard = self.guard or self._open_without_key()
-            except Doomed:
-                raise
-            except Exception as error:
-                self._connect_failure = DatabaseFailure(error, looks_lost(error))
-                raise
-            return self.guard
-
-    def _open_without_key(self) -> Guard:
-        guard = self.guard = Guard(self._begin(), PREFIX)
-        if guard.driver.is_postgresql:
-            try:
-                guard.expect_deferrable_constraints(*self._store.open_without_key(self._query))
-            except Exception as error:
-                # The handler may catch this error, so record that the request cannot commit.
-                guard.doom = error if isinstance(error, Doomed) else Doomed(str(error))
-                raise
-        return guard
-
     def _connect(self) -> Driver:
         self._database.release_connection()
-        return self._begin()
-
-    def _begin(self) -> Driver:
         # A step inside of a step opens a second connection on purpose. Hide the outer step's
         # transaction meanwhile, so that _warn_of_other_connection() stays silent.
         token = _current.set(None)
@@ -257,14 +219,14 @@ class EngineTransaction(Transaction):
             # The handler left uncommitted writes on a connection, and take_back() has rolled them
             # back. It may expect that we commit them, so a success could be false.
             raise unservable(OPEN_CONNECTION)
-        if has_open_writes and caller_may_commit.get():
-            raise Doomed(COMMIT_OF_CALLER)
-        if has_open_writes:
-            self.log.warn(OPEN_SESSION)
+        if has_open_writes:  # later code may mean to commit them, and would commit nothing
+            raise unservable(OPEN_SESSION)
 
     def _end_sessions(self) -> bool:
         """Rolls back the sessions that the handler left open. Returns whether writes are lost."""
-        left_open = [session for session in self.sessions if self._is_left_open(session)]
+        uses = {one: use for one, use in self.unconnected_sessions.items() if self._will_write(one)}
+        uses |= self.sessions
+        left_open = [session for session, use in uses.items() if self._is_left_open(session, use)]
         has_writes = any(map(sessions.has_changes, left_open)) or self.lender.has_open_writes()
         with self.lender.ending_sessions():
             for session in reversed(left_open):
@@ -274,13 +236,17 @@ class EngineTransaction(Transaction):
                         session.rollback()
         return has_writes
 
-    def _is_left_open(self, session: Session) -> bool:
+    def _will_write(self, session: Session) -> bool:
+        engines = sessions.engines_of_changes(session).values()
+        return any(engine.pool is self.engine.pool for engine in engines)
+
+    def _is_left_open(self, session: Session, use: SessionUse) -> bool:
         """Whether a session, such as a scoped session, still has the handler's transaction open.
 
         A session of another task that is still running does not count, because that task will end
         it.
         """
-        transaction, task = self.sessions[session]
+        transaction, task = use
         is_in_use = task is not None and task is not self._handler_task and not task.done()
         return sessions.is_still_in(session, transaction) and not is_in_use
 
@@ -295,6 +261,7 @@ class EngineTransaction(Transaction):
         finally:
             self._pooled.clear()
             self.sessions.clear()
+            self.unconnected_sessions.clear()
             self.lender.end()
 
     def _give_back(self) -> None:
@@ -417,7 +384,14 @@ def _note_next_transaction(session: Session, begun: Any) -> None:
         transaction.sessions[session] = SessionUse(weakref.ref(begun), running_task())
 
 
+def _note_addition(session: Session, _: object) -> None:
+    transaction, begun = _current.get(), session.get_transaction()
+    if transaction is not None and begun is not None and transaction.lender.is_lent():
+        transaction.unconnected_sessions[session] = SessionUse(weakref.ref(begun), running_task())
+
+
 event.listen(Engine, "begin", _warn_of_other_connection)
 event.listen(Engine, "commit", _warn_of_other_engine)
 event.listen(Session, "after_begin", _note_session)
 event.listen(Session, "after_transaction_create", _note_next_transaction)
+event.listen(Session, "after_attach", _note_addition)

@@ -7,8 +7,6 @@ import re
 from pg_idempotency._base.failure import DatabaseFailure
 
 ATTEMPTS = 4
-# Seconds. A time limit may have ended the connection of a longer attempt, and would do so again.
-SHORT_ATTEMPT = 1.0
 TIME_LIMITS = ("25P03", "25P04")
 CONFLICTS = ("40001", "40P01", "55P03")
 LOST_CONNECTION = ("08006", "57P01", "57P02", "57P03", "57P04", "57P05")
@@ -20,7 +18,7 @@ NO_FREE_CONNECTION = re.compile("too many (clients|connections)|connection slots
 
 
 class Decision(enum.Enum):
-    RUN_AGAIN = enum.auto()  # and a 503 after the last attempt
+    RUN_AGAIN = enum.auto()  # our own statements. After those of a handler, it is a 503 too.
     UNAVAILABLE = enum.auto()
     ERROR = enum.auto()
 

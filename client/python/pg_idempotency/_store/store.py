@@ -38,15 +38,13 @@ SELECT extract(epoch FROM coalesce(
   {schema}.idempotency_setting('error_url'),
   {schema}.idempotency_check_statement(false),
   {schema}.idempotency_check_statement(true)"""
-HAS_DEFERRABLE = "SELECT {schema}.idempotency_has_deferrable()"
 # We send and receive JSON as bytes in UTF-8. In a database in SQL_ASCII, jsonb refuses the escape
 # of a letter beyond ASCII, and psycopg 2 refuses the letter itself. See _argument.
 ARGUMENT = "pg_catalog.convert_from(pg_catalog.decode(CAST(:%s AS text), 'escape'), 'UTF8')"
 RESULT = "pg_catalog.convert_to(CAST(%s AS text), 'UTF8')"
 OPEN = f"""
 SELECT next, status, {RESULT % "headers"}, body, {RESULT % "claim"},
-  CASE WHEN next = 'run' THEN {{schema}}.idempotency_has_deferrable() ELSE false END,
-  extract(epoch FROM CAST(current_setting('idle_in_transaction_session_timeout') AS interval))
+  CASE WHEN next = 'run' THEN {{schema}}.idempotency_has_deferrable() ELSE false END
 FROM {{schema}}.idempotency_open(
   CAST({ARGUMENT % "request"} AS jsonb), CAST({ARGUMENT % "previous"} AS json))"""
 CLAIM = f"""
@@ -106,7 +104,6 @@ class Reply:
     body: bytes | None
     claim: str | None = None
     has_deferrable_constraints: bool = False
-    idle_timeout: float = 0  # seconds, or 0 for no limit
     checks: Checks | None = None
 
     @property
@@ -160,27 +157,15 @@ class Store:
 
     def open(self, query: Query, request: Members, previous: str | None) -> Reply:
         with self._needing_installation():
-            functions = self._functions_for_key(query)
+            functions = self._found_functions(query)
             statement = OPEN.format(schema=functions.schema)
             reply = _open_with(query, statement, request, previous=previous and _argument(previous))
         return dataclasses.replace(reply, checks=functions.checks)
 
-    def open_without_key(self, query: Query) -> tuple[bool, Checks | None]:
-        """Returns whether the database may have deferrable constraints, and their checks.
-
-        The request also runs without our functions. Such constraints then wait for its COMMIT.
-        """
-        with self._needing_installation():
-            functions = self._functions_if_usable(query)
-            if functions is None:
-                return False, None
-            ((has_deferrable,),) = query(HAS_DEFERRABLE.format(schema=functions.schema), {})
-        return has_deferrable, functions.checks
-
     def claim(self, query: Query, request: Members) -> Reply:
         """Opens a request with own commits."""
         with self._needing_installation():
-            statement = CLAIM.format(schema=self._functions_for_key(query).schema)
+            statement = CLAIM.format(schema=self._found_functions(query).schema)
             return _open_with(query, statement, request)
 
     def marks_of(self, claim: str) -> Marks:
@@ -232,7 +217,7 @@ class Store:
     def _forget(self) -> None:
         self._functions = None
 
-    def _functions_for_key(self, query: Query) -> Functions:
+    def _found_functions(self, query: Query) -> Functions:
         """Remembers no failure, so an update of the database needs no restart."""
         if (functions := self._functions) is not None:
             return functions
@@ -243,17 +228,6 @@ class Store:
         version = _version_in(query, schema)  # fails if the role may not use the schema
         if _is_too_old(version):
             raise self._needs_update(f"this database has version {version}")
-        return self._load(query, schema)
-
-    def _functions_if_usable(self, query: Query) -> Functions | None:
-        if (functions := self._functions) is not None:
-            return functions
-        if not (found := query(FIND_SCHEMA, {})):
-            return None
-        ((schema, is_usable, self._role),) = found
-        self._last_schema = schema
-        if not is_usable or _is_too_old(_version_in(query, schema)):
-            return None
         return self._load(query, schema)
 
     def _load(self, query: Query, schema: str) -> Functions:
@@ -316,17 +290,8 @@ def _reply_of(
     body: bytes | memoryview | None,
     claim: bytes | memoryview | None = None,
     has_deferrable_constraints: bool = False,
-    idle_timeout: float = 0,
 ) -> Reply:
     content = None if body is None else bytes(body)
     parsed = json.loads(bytes(headers or b"{}"))
     claim_text = None if claim is None else bytes(claim).decode()
-    return Reply(
-        next_step,
-        status,
-        parsed,
-        content,
-        claim_text,
-        has_deferrable_constraints,
-        float(idle_timeout),
-    )
+    return Reply(next_step, status, parsed, content, claim_text, has_deferrable_constraints)

@@ -303,8 +303,8 @@ class Guard:
 
     def check(self, is_error: bool) -> None:
         """Raises the error that forbids the handler's response, even if the handler caught it."""
-        gets_another_attempt = is_error and self.has_conflict()
-        if self.doom is not None and not gets_another_attempt:
+        gets_503 = is_error and self.has_conflict()
+        if self.doom is not None and not gets_503:
             raise self.doom
         if is_error:  # an error response rolls back all writes, so the other checks do not matter
             return

@@ -7,12 +7,11 @@ use it.
 import abc
 import contextlib
 import enum
-import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from pg_idempotency._base.failure import DatabaseFailure, Doomed, looks_lost, now
+from pg_idempotency._base.failure import DatabaseFailure, Doomed, looks_lost
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._sql.deadlines import Timeout
 from pg_idempotency._sql.driver import Driver
@@ -37,13 +36,6 @@ ABANDONED = (
     "A timeout has responded for the handler, so it cannot use the database any more. Raise that "
     "timeout, start long jobs with request.idempotency.on_commit(), or give the route the rule "
     "atomic: False."
-)
-WAITED_TOO_LONG = (
-    "lost its connection, and does not run again, because a time limit may have cut it off: "
-    "idempotency.idle_timeout, idle_in_transaction_session_timeout, transaction_timeout, or that "
-    "of a pooler. It may have waited for another service, or for its own locks on a second "
-    "connection. Give the route the rule atomic: False, run the handler in steps, "
-    "or raise that limit."
 )
 
 
@@ -108,7 +100,6 @@ class Transaction(abc.ABC):
         self._timeout: Timeout | None = None  # of our statements, if the request has a key
         self._store = store
         self._prefix = prefix
-        self._short_until = math.inf  # no time limit ends the session before this moment
 
     @abc.abstractmethod
     def _connect(self) -> Driver:
@@ -140,9 +131,7 @@ class Transaction(abc.ABC):
         with self._discarding_read_only(), self._own_statements():
             driver = self._connect()
             self.guard = Guard(driver, self._prefix)
-            start = now()
             reply = self._store.open(self._with_deadline(may_wait=True), request, previous)
-        self._short_until = start + min(retry.SHORT_ATTEMPT, reply.idle_timeout or math.inf)
         self.guard.expect_deferrable_constraints(reply.has_deferrable_constraints, reply.checks)
         return reply
 
@@ -191,22 +180,19 @@ class Transaction(abc.ABC):
             self._undo()
             return self._store.close(query, claim, facts.adding(undone=True))
 
-    def close_without_key(self, is_error: bool) -> None:
+    def close_step_without_key(self) -> None:
+        assert self.guard is not None
         with self._own_statements():
-            self._settle(is_error)
-            if is_error:
-                self._undo()
-            elif self.guard is not None:
-                self.guard.keep_all()
+            self._settle(is_error=False)
+            self.guard.keep_all()
 
     def end_settings(self) -> None:
         """Ends the settings that the handler has made for the request, such as its role."""
-        if self.guard is not None:
-            self.guard.end_settings()
+        assert self.guard is not None
+        self.guard.end_settings()
 
     def commit(self) -> None:
-        if self.guard is None:
-            return
+        assert self.guard is not None
         with self._own_statements():
             self.guard.before_commit()
             self.state = State.COMMITTING
@@ -232,14 +218,6 @@ class Transaction(abc.ABC):
     def doom(self) -> Doomed | None:
         return self.guard.doom if self.guard else None
 
-    def check(self, is_error: bool) -> None:
-        """Raises the error that has ended the transaction, even if the handler caught it."""
-        if self.guard is None:
-            return
-        if self.guard.driver.is_closed:
-            raise self._loss()
-        self.guard.check(is_error)
-
     def failure_behind(self, error: BaseException | None) -> DatabaseFailure | None:
         """The temporary failure of the database that has led to an exception of the handler."""
         if self.guard is None:
@@ -251,24 +229,22 @@ class Transaction(abc.ABC):
                 return failure
         return None
 
-    def may_be_cut_off(self, failure: DatabaseFailure) -> bool:
-        """Whether a time limit can be the cause. Drivers and poolers often do not say so."""
-        is_late = retry.is_loss(failure) and failure.noticed_at >= self._short_until
-        return is_late or failure.sqlstate in retry.TIME_LIMITS
-
     def _settle(self, is_error: bool) -> None:
+        """Raises the error that has ended the transaction, even if the handler caught it."""
+        assert self.guard is not None
         self._take_back(is_error)
-        if self.guard is not None and self.guard.has_overflowed_cache:
+        if self.guard.has_overflowed_cache:
             self.log.warn(MANY_COMMITS)
-        self.check(is_error)
+        if self.guard.driver.is_closed:
+            raise self._loss()
+        self.guard.check(is_error)
         if not is_error:  # after an error, the rollback ends them
             self.end_settings()
 
     def _undo(self) -> None:
+        assert self.guard is not None
         self.is_undone = True
         self.hooks.clear()
-        if self.guard is None:
-            return
         if self.guard.has_committed_writes(self._is_nested) and not self.guard.has_conflict():
             self.log.warn(UNDONE_COMMIT)
         self.guard.undo_all()
@@ -280,7 +256,7 @@ class Transaction(abc.ABC):
 
     def _sqlstates(self) -> list[str]:
         failures = self.guard.failures if self.guard else []
-        # The server cannot tell a stale plan by its SQLSTATE. It needs a new attempt as well.
+        # The server cannot tell a stale plan by its SQLSTATE. A retry helps there as well.
         sqlstates = {"40001" if one.has_stale_plan else one.sqlstate for one in failures}
         return sorted(filter(None, sqlstates))
 

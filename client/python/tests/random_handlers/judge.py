@@ -103,7 +103,7 @@ class Judge:
         self._target = self._in_steps if program.shape == STEPS else self._service
         self.log.lines.clear()
         try:
-            response, rows_before_retry = self._send_twice(program.has_key and new_key())
+            response, rows_before_retry = self._send_twice(new_key())
         finally:
             rows = sql(TAKE_ROWS)
         expect("a retry has changed rows", rows, rows_before_retry or rows)
@@ -115,7 +115,7 @@ class Judge:
             expect("a refusal has another status", response.status, 500)
             expect("a refusal has committed rows", rows if is_atomic else [], [])
             return self._checked_reason(program)
-        is_undone = status >= 400 or (status == 307 and program.has_key)
+        is_undone = status >= 400 or status == 307
         if status == 307:
             expect("a 307 has dropped rows", rows, expected_rows)
             expect("a 307 has dropped hooks", sorted(run.hooks), sorted(plain.hooks))
@@ -128,7 +128,7 @@ class Judge:
     def _send_twice(self, key):
         response = self._target.post(key)
         self._wait_for_tasks(self._runs[0])
-        if not key or response.status in (307, 500):  # such a key stays free
+        if response.status in (307, 500):  # such a key stays free
             return response, None
         rows = sql(ROWS.format(written="written", parents="parents")) or ["none"]
         retry = self._target.post(key)

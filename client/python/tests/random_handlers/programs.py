@@ -56,7 +56,6 @@ class Program:
     shape: str
     actions: list
     response: str
-    has_key: bool
     commits_at_end: bool
 
     def numbered(self, session=None):
@@ -65,7 +64,7 @@ class Program:
         return [(number, action) for number, action in actions if session in (None, action.session)]
 
 
-def programs(shapes, can_lack_key):
+def programs(shapes):
     actions = [
         Action(kind, session)
         for kind, weight in WEIGHTS.items()
@@ -76,12 +75,11 @@ def programs(shapes, can_lack_key):
         strategies.sampled_from(shapes),
         strategies.lists(strategies.sampled_from(actions), min_size=4, max_size=16),
         strategies.sampled_from(RESPONSES),
-        strategies.sampled_from([True, True, True, not can_lack_key]),
         strategies.sampled_from([True, True, True, False]),
     )
 
 
-def _program(shape, actions, response, has_key, commits_at_end):
+def _program(shape, actions, response, commits_at_end):
     if shape == UNAWAITED:
         response = "json"  # late work does not depend on the response
-    return Program(shape, actions, response, has_key or shape == STEPS, commits_at_end)
+    return Program(shape, actions, response, commits_at_end)

@@ -24,12 +24,11 @@ RULES = {
     "/own_ignore": {"atomic": False, "ignored_fields": ["/sent_at"]},
     "/own_secret": {"atomic": False},
 }
-# A second instance of the package serves these routes, with the options of the first example.
+# A second instance of the package serves these routes. It has own commits by default.
 ANY_ROUTES = ("any/own", "any/plain", "any/steps")
 ANY_OPTIONS = {
     "key_format": "text",
     "max_body_values": int(os.environ.get("MAX_BODY_VALUES", 3000)),
-    "atomic": False,
     "routes": {"/any/own": {"temporary_statuses": [500]}, "/any/plain": {"atomic": True}},
 }
 
@@ -87,9 +86,6 @@ class Script:
         """A context manager that rolls back after an exception."""
         raise NotImplementedError
 
-    def take(self, member):
-        raise NotImplementedError
-
     def http_exception(self, status, headers):
         """Returns the exception that the framework turns into that response."""
         raise NotImplementedError
@@ -138,8 +134,6 @@ class Script:
             raise RuntimeError("this handler has statements only in its steps")
         if do == "query":
             return [str(self.execute(text))]
-        if do == "take":
-            return [self.take(text)]
         if do == "key":
             return [self.idempotency.key(text)]
         if do == "step":
@@ -189,12 +183,12 @@ class Script:
 class EngineScript(Script):
     """On an engine of SQLAlchemy. A statement outside of a transaction has one of its own."""
 
-    def __init__(self, engine, prepared, *arguments):
-        """prepared is the connection that the middleware has taken, or None."""
+    def __init__(self, engine, prepared, outer, *arguments):
+        """The middleware has taken prepared, and begun a transaction on outer. Each can be None."""
         super().__init__(*arguments)
         self._prepared = prepared
         self._engine = engine
-        self._connection = None
+        self._connection = outer
 
     def has_autocommit(self):
         """Whether a statement with own commits can run without a transaction."""

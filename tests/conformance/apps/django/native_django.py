@@ -1,7 +1,6 @@
 """The native handlers of the service on Django."""
 
 import contextlib
-import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -96,8 +95,6 @@ def native(request: HttpRequest, kind: str) -> HttpResponse:
             request.idempotency.on_commit(
                 lambda: connection.cursor().execute("SELECT conformance.job()")
             )
-        case "changed":
-            write(json.loads(request.body)["name"] + "!", statement)
         case "upload":
             write(request.FILES["file"].read().decode())
         case "missing":

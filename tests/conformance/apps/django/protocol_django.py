@@ -4,7 +4,6 @@ gunicorn --threads 64 protocol_django:app
 """
 
 import contextlib
-import json
 import os
 import sys
 
@@ -26,7 +25,12 @@ settings.configure(
         }
     },
     IDEMPOTENCY_DATABASE_TIMEOUT=failover_settings.LIBRARY_TIMEOUT,
-    MIDDLEWARE=["native_django.Outer", f"{__name__}.preparing", f"{__name__}.Both"],
+    MIDDLEWARE=[
+        "native_django.Outer",
+        f"{__name__}.preparing",
+        f"{__name__}.in_outer_transaction",
+        f"{__name__}.Both",
+    ],
     ROOT_URLCONF=__name__,
     SECRET_KEY="tests",
 )
@@ -56,10 +60,21 @@ def preparing(get_response):
     return middleware
 
 
-class Keyed(IdempotencyMiddleware):
-    routes = RULES | {"/native/own/*": {"atomic": False}}
-    atomic = True
+def in_outer_transaction(get_response):
+    def middleware(request):
+        if "Outer" not in request.headers:
+            return get_response(request)
+        with transaction.atomic():
+            response = get_response(request)
+            if request.headers["Outer"] == "commit":
+                return response
+            transaction.set_rollback(True)
+        return HttpResponse(status=500)
 
+    return middleware
+
+
+class Keyed(IdempotencyMiddleware):
     def principal(self, request):
         return getattr(request, "late_user", None) or request.headers.get("User")
 
@@ -76,6 +91,9 @@ class Keyed(IdempotencyMiddleware):
 class Both(Keyed):
     """Hands the paths under /any/ to a second instance. Its hooks for views serve both."""
 
+    routes = RULES | {"/native/own/*": {"atomic": False}}
+    atomic = True
+
     def __init__(self, get_response):
         super().__init__(get_response)
         self._second = type("Second", (Keyed,), ANY_OPTIONS)(get_response)
@@ -88,7 +106,6 @@ class Both(Keyed):
 class DjangoScript(Script):
     def __init__(self, request, route):
         super().__init__(request.idempotency, route, request.headers["Script"])
-        self._request = request
 
     def execute(self, statement):
         needs_block = statement.startswith("SAVEPOINT")  # as it does without a key
@@ -106,9 +123,6 @@ class DjangoScript(Script):
                 function()
 
         return super().in_thread(run)
-
-    def take(self, member):
-        return json.loads(self._request.body)[member]
 
 
 def view_of(route):

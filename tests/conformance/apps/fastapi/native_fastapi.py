@@ -15,7 +15,6 @@ from fastapi import (
     responses,
 )
 from native_models import CSV_FILE, RULES, Customer, go_on_after_errors, write, write_and_roll_back
-from pydantic import BaseModel
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
@@ -40,12 +39,8 @@ app = FastAPI()
 app.add_exception_handler(409, lambda *_: responses.JSONResponse({"code": "refused"}, 409))
 engine = create_async_engine("postgresql+asyncpg://", connect_args=CONNECT_ARGS)
 Session, app.router.route_class = idempotency(
-    engine, principal=lambda request: request.headers.get("User"), routes=RULES
+    engine, principal=lambda request: request.headers.get("User"), routes=RULES, atomic=True
 )
-
-
-class Input(BaseModel):
-    name: str
 
 
 async def get_session() -> AsyncIterator[AsyncSession]:
@@ -90,12 +85,6 @@ async def job(request: Request, db: AsyncSession = SESSION) -> None:
 
     await db.run_sync(write, "order")
     request.idempotency.on_commit(run)
-
-
-@app.post("/changed", status_code=201)
-async def changed(body: Input, statement: str = Header(), db: AsyncSession = SESSION) -> None:
-    body.name += "!"
-    await db.run_sync(write, body.name, statement)
 
 
 @app.post("/upload", status_code=201)

@@ -73,6 +73,30 @@ def around_request(app):
     return middleware
 
 
+def in_outer_transaction(app):
+    async def middleware(scope, receive, send):
+        ending = dict(scope.get("headers", [])).get(b"outer")
+        if ending is None:
+            return await app(scope, receive, send)
+        messages = []
+
+        async def hold(message):
+            messages.append(message)
+
+        async with engine.connect() as connection:
+            await connection.begin()
+            await app(scope | {"outer": connection.sync_connection}, receive, hold)
+            if ending == b"fail":
+                await connection.rollback()
+                return await Response(status_code=500)(scope, receive, send)
+            await connection.commit()
+        for message in messages:
+            await send(message)
+
+    return middleware
+
+
+app.add_middleware(in_outer_transaction)
 app.add_middleware(around_request)
 
 
@@ -81,8 +105,8 @@ class FastAPIScript(EngineScript):
 
     def __init__(self, request, route):
         prepared, script = request.scope["prepared"], request.headers["Script"]
-        super().__init__(engine.sync_engine, prepared, request.idempotency, route, script)
-        self._request = request
+        outer = request.scope.get("outer")
+        super().__init__(engine.sync_engine, prepared, outer, request.idempotency, route, script)
 
     def has_autocommit(self):
         # A pooler could run the statement elsewhere than asyncpg has prepared it.
@@ -94,9 +118,6 @@ class FastAPIScript(EngineScript):
             await greenlet_spawn(function)
 
         late_tasks.append(asyncio.create_task(wait_and_run()))
-
-    def take(self, member):
-        return await_only(self._request.json()).pop(member)
 
     def http_exception(self, status, headers):
         return fastapi.HTTPException(status, headers=headers)
@@ -137,7 +158,6 @@ def add_routes(names, **options):
         engine,
         principal=lambda request: request.scope.get("late_user") or request.headers.get("User"),
         location=lambda request: location(request.url.path),
-        transaction_without_key=False,
         guest=lambda request: request.headers.get("Guest"),
         tenant=lambda request: request.headers.get("Tenant"),
         **options,

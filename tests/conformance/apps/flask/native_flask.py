@@ -13,7 +13,11 @@ from pg_idempotency.flask import idempotency
 app = Flask(__name__)
 engine = create_engine("postgresql+psycopg2://")
 Session = idempotency(
-    app, engine, principal=lambda request: request.headers.get("User", "browser"), routes=RULES
+    app,
+    engine,
+    principal=lambda request: request.headers.get("User", "browser"),
+    routes=RULES,
+    atomic=True,
 )
 db = scoped_session(Session)
 
@@ -70,9 +74,6 @@ def native(kind: str) -> object:
         case "job":
             write(db, "order")
             request.idempotency.on_commit(run_job)
-        case "changed":
-            request.json["name"] += "!"
-            write(db, request.json["name"], statement)
         case "upload":
             write(db, request.files["file"].read().decode())
         case _:

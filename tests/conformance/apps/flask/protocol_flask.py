@@ -38,6 +38,22 @@ def prepare():
             g.connection.exec_driver_sql(request.headers["Prepare"])
 
 
+def begin_outer():
+    if "Outer" in request.headers:
+        g.outer = engine.connect()
+        g.outer.begin()
+
+
+def end_outer(response):
+    if "outer" not in g:
+        return response
+    with g.pop("outer") as connection:
+        if request.headers["Outer"] == "fail":
+            return Response(status=500)
+        connection.commit()
+    return response
+
+
 def give_back(error):
     if "connection" in g:
         with g.connection, g.connection.begin():
@@ -45,9 +61,6 @@ def give_back(error):
 
 
 class FlaskScript(EngineScript):
-    def take(self, member):
-        return request.json.pop(member)
-
     def http_exception(self, status, headers):
         return HTTPException(response=Response("", status, headers))
 
@@ -55,8 +68,9 @@ class FlaskScript(EngineScript):
 def view_of(route):
     def view():
         g.late_user = request.headers.get("Late-User")
+        connections = g.get("connection"), g.get("outer")
         script = FlaskScript(
-            engine, g.get("connection"), request.idempotency, route, request.headers["Script"]
+            engine, *connections, request.idempotency, route, request.headers["Script"]
         )
         return Response(*script.respond())
 
@@ -70,13 +84,14 @@ def application(names, **options):
         engine,
         principal=lambda request: g.get("late_user") or request.headers.get("User"),
         location=lambda request: location(request.path),
-        transaction_without_key=False,
         guest=lambda request: request.headers.get("Guest"),
         tenant=lambda request: request.headers.get("Tenant"),
         database_timeout=failover_settings.LIBRARY_TIMEOUT,
         **options,
     )
     app.before_request(prepare)
+    app.before_request(begin_outer)
+    app.after_request(end_outer)
     app.teardown_request(give_back)
     for name in names:
         app.add_url_rule(f"/{name}", name, view_of(name), methods=["POST"])
