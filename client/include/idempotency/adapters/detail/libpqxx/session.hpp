@@ -323,7 +323,7 @@ private:
                 " with -rdynamic. If the handler needs its own commits, set atomic = false.");
             watch_->cut();  // or the handler's next statement would commit
         } else if (Prepared::is_about_name(sqlstate, PQresultErrorMessage(result))) {
-            watch_->cut();  // a function has dropped our statements, so the handler runs again on another connection
+            watch_->cut();  // a function has dropped our statements, so the retry needs another connection
         } else if (!sqlstate.empty()) {
             see_error(sqlstate);
             has_wrong_parameters_ |=
