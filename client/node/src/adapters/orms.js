@@ -197,8 +197,9 @@ function typeOrmOptions(pool) {
  */
 function mikroOrmOptions(pool, options = {}) {
   const { driverOptions, schemaGenerator } = options;
+  const original = originalOf(pool);
   const onPoolCreated = (/** @type {Pool} */ own) => {
-    requireIsolation(originalOf(pool).options, own.options);
+    requireIsolation(original.options, own.options);
     keepTimeout(pool, own.options.connectionTimeoutMillis);
     const connect = async () => withTypes(await pool.connect(), own.options.types);
     Object.assign(own, { connect });

@@ -89,7 +89,7 @@ test('with the middleware, a lost connection is a 503', async () => {
 });
 
 for (const condition of ['deadlock_detected', 'query_canceled']) {
-  test(`with the middleware, ${condition} is a 503, and the retry runs`, async () => {
+  test(`with the middleware, the 200 after ${condition} is not stored, and the retry runs`, async () => {
     let runs = 0;
     const first = (pool) => ++runs === 1 && pool.query(`DO $$ BEGIN RAISE ${condition}; END $$`);
     const { send, name } = await serve({ hasMiddleware: true, first });
@@ -100,7 +100,7 @@ for (const condition of ['deadlock_detected', 'query_canceled']) {
     ];
     assert.deepEqual(
       [failed.status, retry.json, await effects(name)],
-      [503, { data: { order: 1 } }, 1],
+      [200, { data: { order: 1 } }, 1],
     );
   });
 }
