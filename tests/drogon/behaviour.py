@@ -8,14 +8,12 @@ from collections.abc import Callable, Iterator
 
 from client import Call
 from script import (
-    COUNT,
     GATE,
     Action,
     action,
     commit,
     failure,
     hook,
-    in_attempts,
     insert,
     script,
     sql,

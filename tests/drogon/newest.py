@@ -5,7 +5,7 @@ import http.client
 from collections.abc import Callable
 
 from own_commits import expect_stream_is_sent_once
-from script import KILL_SESSION, RANDOM, in_attempts, script, sql, write
+from script import RANDOM, script, write
 from trial import Trial, expect, expect_fresh, expect_replay, new_key
 
 TESTS: list[Callable[[Trial], None]] = []

@@ -4,7 +4,6 @@ import os
 import subprocess
 from pathlib import Path
 
-import pytest
 from bed import running_service
 from script import COUNT, KILL_SESSION, action, script, sql, write
 from trial import Trial, expect_fresh, new_key
