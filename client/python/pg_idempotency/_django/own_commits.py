@@ -19,8 +19,7 @@ from pg_idempotency._base import callers
 from pg_idempotency._base.failure import sqlstate_of
 from pg_idempotency._django import outer_commit, private
 from pg_idempotency._django.lease import Lease
-from pg_idempotency._own_commits.connections import Connections
-from pg_idempotency._own_commits.outer_commit import OuterCommit
+from pg_idempotency._own_commits.outer_commit import FollowedConnections, OuterCommit
 from pg_idempotency._own_commits.raw_access import StandIn, mark_for
 from pg_idempotency._own_commits.statements import Call, is_plain_read
 from pg_idempotency._own_commits.watcher import Watcher, active_watcher
@@ -52,7 +51,7 @@ _lock = threading.Lock()
 _citus_answers: weakref.WeakKeyDictionary[Any, bool] = weakref.WeakKeyDictionary()
 
 
-class DjangoConnections(Connections):
+class DjangoConnections(FollowedConnections):
     def __init__(self, store: Store, lease: Lease) -> None:
         super().__init__(store)
         self._lease = lease

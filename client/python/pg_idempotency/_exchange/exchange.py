@@ -28,8 +28,8 @@ from pg_idempotency._exchange.steps import Steps
 from pg_idempotency._exchange.turns import Turns
 from pg_idempotency._fingerprint import forms
 from pg_idempotency._fingerprint.limits import BeyondLimit
-from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.exchange import IN_TEST_CASE, OwnCommits
+from pg_idempotency._own_commits.outer_commit import FollowedConnections
 from pg_idempotency._store.store import Reply, current_role
 from pg_idempotency._transaction.transaction import Database, Hook
 
@@ -96,7 +96,7 @@ class Exchange[R: FrameworkResponse]:
         runner: Runner,
         route: Route,
         correlation_id: str | None,
-        connections: Connections,
+        connections: FollowedConnections,
     ) -> None:
         self.route = route
         self.log = RequestLog(route.action, correlation_id or str(uuid.uuid4()), route.name)

@@ -5,14 +5,24 @@ into that commit, and a success is stored afterwards. The adapters tell us of th
 happens outside of the handler's context variables.
 """
 
+import abc
 import contextlib
 import threading
 from collections.abc import Callable, Iterator
 
+from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.watcher import Watcher, current_watcher, watched_by
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency._sql.watchdog import watchdog
+
+
+class FollowedConnections(Connections):
+    """Connections whose transactions we can follow beyond the handler's response."""
+
+    @abc.abstractmethod
+    def follow_open_work(self, outer: OuterCommit, has_written: Callable[[Driver], bool]) -> None:
+        """Adds the handler's uncommitted work to outer. has_written() judges each connection."""
 
 
 class OuterCommit:

@@ -18,8 +18,7 @@ from sqlalchemy.util import await_only
 
 from pg_idempotency._base import callers
 from pg_idempotency._base.failure import sqlstate_of
-from pg_idempotency._own_commits.connections import Connections
-from pg_idempotency._own_commits.outer_commit import OuterCommit
+from pg_idempotency._own_commits.outer_commit import FollowedConnections, OuterCommit
 from pg_idempotency._own_commits.raw_access import mark_for
 from pg_idempotency._own_commits.statements import Call
 from pg_idempotency._own_commits.watcher import Watcher, active_watcher, current_watcher, watched_by
@@ -45,7 +44,7 @@ UNSEEN_DRIVER = (
 _lock = threading.Lock()
 
 
-class EngineConnections(Connections):
+class EngineConnections(FollowedConnections):
     """Our statements have a pool of their own, with the settings of the engine's.
 
     A request often holds a connection, as for its authentication. If each one waited for a second
