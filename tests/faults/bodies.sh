@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Sends the costliest bodies that the packages accept, each to a new process, and prints its peak memory and its
-# processor time. With the max_body_values of the first examples, no process may reach 400 MB.
+# processor time. With a max_body_values of 300,000, three times the default, no process may reach 400 MB.
 #
-#   bodies.sh SERVICE,... [SHAPE...]    bodies.py has the shapes. MAX_BODY_VALUES=3000000 measures the default.
+#   bodies.sh SERVICE,... [SHAPE...]    bodies.py has the shapes. MAX_BODY_VALUES=100000 measures the default.
 . "$(dirname "$0")/../support/lib.sh"
 . tests/conformance/apps/services.sh
 install_python_packages
