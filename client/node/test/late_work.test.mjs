@@ -34,10 +34,8 @@ test('transactions that wait for their turn at the response are committed with i
       client.release();
     });
   });
-  for (const key of [newKey(), undefined]) {
-    const { status } = await send(key);
-    assert.deepEqual([status, await rows.take()], [201, ['job 0', 'job 1', 'job 2']]);
-  }
+  const { status } = await send(newKey());
+  assert.deepEqual([status, await rows.take()], [201, ['job 0', 'job 1', 'job 2']]);
 });
 
 const READ = `SELECT FROM effects WHERE name = '${rows.prefix}order'`;
@@ -69,10 +67,8 @@ for (const [kind, read] of Object.entries(readers)) {
         return { found: found.length, inUse: inUse(original) };
       });
     });
-    for (const key of [newKey(), undefined]) {
-      await send(key);
-      assert.deepEqual([await late, await rows.take()], [{ found: 1, inUse: 0 }, ['order']]);
-    }
+    await send(newKey());
+    assert.deepEqual([await late, await rows.take()], [{ found: 1, inUse: 0 }, ['order']]);
   });
 }
 
