@@ -17,7 +17,7 @@ from own_commits import PAGE, UNKNOWN, age_keys, code_of, wait_until
 from services import PATIENCE, WITH_SQLALCHEMY, Response
 from sqlalchemy import Column, Text, text
 from sqlalchemy.exc import DBAPIError
-from sqlalchemy.orm import declarative_base
+from sqlalchemy.orm import Session, declarative_base
 from sqlalchemy.util import greenlet_spawn
 
 from pg_idempotency._own_commits import outer_commit
@@ -163,7 +163,7 @@ class Shop:
         self.session = service.session()
         self.key = new_key()
 
-    def call(self, function: Callable[[], object]) -> object:
+    def call(self, function: Callable[[], Any]) -> Any:
         if hasattr(self.service, "async_engine"):
             return self.service.wait_for(greenlet_spawn(function))
         return function()
@@ -299,3 +299,43 @@ def test_one_transaction_refuses_a_success_with_an_open_write(
     shop.call(shop.session.commit)
     assert (effects(), stored_keys()) == ([], 0)
     assert "Commit in the handler" in caplog.text
+
+
+@pytest.mark.parametrize("is_committed_later", [False, True])
+def test_success_is_stored_in_the_rollback_fixture_of_a_test(
+    shop: Shop, is_committed_later: bool
+) -> None:
+    fixture = shop.call(shop.service.engine.connect)
+    shop.call(fixture.begin)
+    session = Session(fixture)
+
+    @shop.service.handle
+    def handler(context: Any) -> None:
+        WRITES["object"](session)
+        if not is_committed_later:
+            session.commit()
+
+    try:
+        shop.post()
+        shop.call(session.commit)
+        assert is_stored()
+    finally:
+        shop.call(fixture.close)
+
+
+def test_session_in_the_transaction_of_a_middleware_waits_for_its_commit(shop: Shop) -> None:
+    connections = []
+
+    @shop.service.handle
+    def handler(context: Any) -> None:
+        connections.append(shop.service.engine.connect())
+        connections[0].begin()
+        with Session(connections[0]) as session, session.begin():
+            WRITES["object"](session)
+
+    try:
+        assert (shop.post().status, is_stored()) == (201, False)
+        shop.call(connections[0].commit)
+        assert is_stored()
+    finally:
+        shop.call(connections[0].close)

@@ -21,6 +21,7 @@ from pg_idempotency._exchange.route_name import RouteName, template_of
 from pg_idempotency._exchange.routes import Rules
 from pg_idempotency._exchange.unprotected_writes import ANSWERED_EARLY, is_clear_success
 from pg_idempotency._fastapi.routing import routed_paths_of
+from pg_idempotency._sqlalchemy import fixtures
 
 # The entry of the ASGI scope that holds the request's Visit. A Visit is a mutable object, so a
 # middleware's copy of the scope shares it.
@@ -120,7 +121,8 @@ def _replace_call() -> None:
                 scope[VISIT] = Visit()
                 send = functools.partial(_send_and_warn, scope, send)
             scope[VISIT].enter(app, scope)
-        await original(app, scope, receive, send)
+        with fixtures.in_request.set(scope["type"] == "http"):
+            await original(app, scope, receive, send)
 
     setattr(FastAPI, "__call__", call)
 

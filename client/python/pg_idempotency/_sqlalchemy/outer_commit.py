@@ -19,7 +19,7 @@ from pg_idempotency._own_commits.outer_commit import OpenTransaction, OuterCommi
 from pg_idempotency._own_commits.watcher import Watcher, current_watcher, watched_by
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import text_of
-from pg_idempotency._sqlalchemy import sessions
+from pg_idempotency._sqlalchemy import fixtures, sessions
 
 # In a connection's info: its OpenTransaction. In a session's info: a dict that says for each
 # Follower whether it still waits for a flush. Several requests can share a scoped session.
@@ -51,7 +51,7 @@ class Follower:
             if self._changes_of(session):
                 self._follow_session(session, needs_flush=True)
         for connection in list(used.connections):
-            if connection.closed or connection.invalidated:
+            if connection.closed or connection.invalidated or fixtures.is_of_fixture(connection):
                 continue
             if has_written(self.driver_of(connection)):
                 self._follow_connection(connection)
@@ -64,6 +64,8 @@ class Follower:
         for kind in self._changes_of(session):
             connection = session.connection(bind_arguments={"mapper": kind})
             with watched_by(None):
+                if fixtures.is_of_fixture(connection):
+                    continue
                 self._follow_connection(connection)
                 if self.driver_of(connection).is_autocommit:  # no commit will carry the mark
                     self.outer.watcher.mark_first()

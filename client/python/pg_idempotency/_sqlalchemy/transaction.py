@@ -22,7 +22,7 @@ from pg_idempotency._base.failure import Doomed
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._sql.deadlines import checked_timeout
 from pg_idempotency._sql.driver import Driver
-from pg_idempotency._sqlalchemy import private, sessions
+from pg_idempotency._sqlalchemy import fixtures, private, sessions
 from pg_idempotency._sqlalchemy.lent import Lender, LentConnection, PoolDialect
 from pg_idempotency._store.store import Store
 from pg_idempotency._transaction.event_loops import running_task
@@ -92,6 +92,7 @@ class EngineDatabase(Database):
         self.connect_alone: Callable[..., Connection] = engine.connect
         setattr(engine, "connect", self._connect)
         event.listen(engine, "set_connection_execution_options", _check_options)
+        event.listen(engine, "begin", fixtures.note_begin)
         event.listen(engine, "before_cursor_execute", sessions.note_user)
         event.listen(engine, "after_cursor_execute", sessions.note_statement)
         if is_async:
@@ -351,6 +352,7 @@ def _note_session(session: Session, begun: Any, connection: Connection) -> None:
     transaction = _current.get()
     if transaction is None or not transaction.lender.is_lent():
         if not begun.nested:
+            fixtures.note_session(session, connection)
             sessions.note_open_session(session, begun, connection)
             sessions.restore_level(session, connection)
             sessions.restore_settings(session, connection)
