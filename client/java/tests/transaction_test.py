@@ -120,6 +120,13 @@ def test_rejected_form_is_replayed_until_it_is_corrected(t: Trial) -> None:
     assert take_items(t) == ["changed"]
 
 
+def test_failure_after_a_commit_without_a_seen_write_is_an_unknown_outcome(t: Trial) -> None:
+    """The method may have written to a foreign table, or in an after-commit callback."""
+    t.execute(ONE_ITEM)
+    expect_fresh(submit(t, "nothing", fails=True), 500)
+    expect_unknown_outcome(t)
+
+
 @pytest.mark.parametrize("write", ["flush", "version", "listener", "completion"])
 def test_only_write_marks_although_it_comes_late(t: Trial, write: str) -> None:
     t.execute(ONE_ITEM)

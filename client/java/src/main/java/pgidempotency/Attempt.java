@@ -71,6 +71,10 @@ final class Attempt {
     return mark == null || mark.hasCommitted();
   }
 
+  private boolean hasCommitted() {
+    return isMarked() || mark.hasCommittedWithoutWrite();
+  }
+
   private Reply openAndWait() throws Failure {
     long start = System.nanoTime();
     try (Waiting.Retry retry = waiting.retryOf(ownKey)) {
@@ -120,7 +124,7 @@ final class Attempt {
 
   /** Ends the attempt. If PostgreSQL is away, the reply changes nothing, and this keeps trying. */
   Reply close(Outcome outcome) {
-    if (isMarked() && outcome.hasFailed() && !outcome.isTemporary()) {
+    if (hasCommitted() && outcome.hasFailed() && !outcome.isTemporary()) {
       events.unknownOutcome(outcome.status(), claim);
     }
     try {
@@ -195,6 +199,8 @@ final class Attempt {
     } else if (mark.isInDoubt()) {
       // The response cannot be trusted. After a 500, the retry runs only if there is no mark.
       members.putAll(Map.of("status", 500, "temporary", false));
+    } else if (outcome.hasFailed() && mark.hasCommittedWithoutWrite()) {
+      members.put("has_effect", true); // the retry must not repeat a write that we have not seen
     } else if (outcome.hasFailed() || mark.reportsTemporaryError(outcome.status())) {
       members.putAll(FREE_KEY);
     }

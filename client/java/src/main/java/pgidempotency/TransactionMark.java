@@ -10,6 +10,7 @@ final class TransactionMark implements Mark {
   private final Store store;
   private final Reply.Claim claim;
   private boolean hasCommitted;
+  private boolean hasCommittedWithoutWrite;
   private boolean isInDoubt;
   private boolean hasConflict;
   private Failure temporaryFailure;
@@ -54,6 +55,11 @@ final class TransactionMark implements Mark {
   }
 
   @Override
+  public void noteCommitWithoutWrite() {
+    hasCommittedWithoutWrite = true;
+  }
+
+  @Override
   public void noteCommitInDoubt() {
     isInDoubt = true;
     noteIfTemporary(new Failure(new SQLException("The connection was lost.", "08006"), true));
@@ -88,6 +94,11 @@ final class TransactionMark implements Mark {
 
   boolean hasCommitted() {
     return hasCommitted;
+  }
+
+  /** Such a method can have written to a foreign table, in another transaction or in a callback. */
+  boolean hasCommittedWithoutWrite() {
+    return hasCommittedWithoutWrite && !hasCommitted;
   }
 
   boolean isInDoubt() {

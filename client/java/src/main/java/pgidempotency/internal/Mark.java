@@ -24,6 +24,9 @@ public interface Mark {
   /** Says that the transaction with the mark has committed. */
   void noteCommit();
 
+  /** Says that the transaction has committed without the mark, because we saw no write in it. */
+  void noteCommitWithoutWrite();
+
   /** Says that the transaction with the mark may have committed, but PostgreSQL did not reply. */
   void noteCommitInDoubt();
 

@@ -80,6 +80,8 @@ final class MarkAtCommit implements TransactionSynchronization {
   public void afterCompletion(int status) {
     if (isAdded && status == STATUS_COMMITTED) {
       mark.noteCommit();
+    } else if (status == STATUS_COMMITTED) {
+      mark.noteCommitWithoutWrite();
     } else if (isAdded && isDisconnected()) {
       mark.noteCommitInDoubt();
     }
