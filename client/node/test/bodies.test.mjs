@@ -297,10 +297,9 @@ test('JSON above the limit gets a 413 on a route with ignored fields', async () 
   );
 });
 
-test('keyed(): a form above the limit gets a 413 only if it has a hidden key', async () => {
+test('keyed(): a form above the limit is compared as bytes', async () => {
   const form = 'a=1&'.repeat(10_000);
   assert.deepEqual(await statusesOf([form, form, `${form}&`], FORM), [201, 201, 422]);
-  assert.deepEqual(await statusesOf([`${form}idempotency_key=${newKey()}`], FORM), [413]);
 });
 
 test('maxBodyValues does not limit what the application has parsed', async () => {

@@ -141,11 +141,11 @@ def test_django_applies_its_limit_only_if_the_view_reads_the_whole_body(
 
 
 @pytest.mark.parametrize("content_type", [URLENCODED, UPLOAD])
-def test_form_whose_bytes_are_gone_has_the_limits_for_a_hidden_key(content_type: str) -> None:
+def test_form_whose_bytes_are_gone_has_the_limits_with_ignored_fields(content_type: str) -> None:
     form = ParsedForm([("a", "")] * 301, [])
     request = Request("POST", "/", b"", content_type, None, form, limits=Limits(3000))
     with pytest.raises(TooLarge):
-        fingerprints_of(request, [], has_form_key=True)
+        fingerprints_of(request, ["/at"])
 
 
 @pytest.mark.parametrize(
@@ -188,11 +188,17 @@ def test_searches_agree_with_plain_code(monkeypatch: Any) -> None:
     [(URLENCODED, b"a=1&" * 300), (UPLOAD, PART % (b'"a"', b"1") * 100)],
     ids=["form", "upload"],
 )
-@pytest.mark.parametrize("user, status", [("someone", 413), (None, 201)])
+@pytest.mark.parametrize("user", ["someone", None])
 def test_hidden_field_behind_a_limit_counts_as_a_key(
-    start: Start, kind: str, content_type: str, fields: bytes, user: object, status: int
+    start: Start, kind: str, content_type: str, fields: bytes, user: object
 ) -> None:
     service = start(kind, principal=lambda request: user, max_body_values=3000)
     service.handle(lambda context: None)
     form = form_with_key(content_type, fields, new_key())
-    assert service.post(False, form, content_type).status == status
+    statuses = [service.post(False, form, content_type).status for _ in range(2)]
+    if user is None:
+        assert (statuses, service.runs) == ([201, 201], 2)
+    elif content_type == URLENCODED:
+        assert (statuses, service.runs) == ([201, 201], 1)
+    else:
+        assert (statuses, service.runs) == ([413, 413], 0)

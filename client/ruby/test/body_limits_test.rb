@@ -13,7 +13,9 @@ class BodyLimitsTest < RequestTest
   end
 
   def test_the_log_names_the_limit_and_the_option_once
-    2.times { assert_equal 413, status_of(FORM, "#{'a&' * 10}idempotency_key=k") }
+    app = rack_app(max_body_values: 100, routes: { '/items' => { ignored_fields: ['/at'] } })
+    env = { input: 'a&' * 11, 'CONTENT_TYPE' => FORM }
+    2.times { assert_equal 413, post(key: new_key, app: app, env: env).status }
     assert_equal 1, log.scan(%r{POST /items .* 10 form fields.* max_body_values}).size, log
   end
 
@@ -43,10 +45,15 @@ class BodyLimitsTest < RequestTest
     end
   end
 
-  def test_a_form_beyond_a_limit_is_refused_only_if_it_has_a_key
-    { 'idempotency_key=k' => 413, 'idempotency_key=' => 201,
-      'a=idempotency_key' => 201 }.each do |last, status|
-      assert_equal status, status_of(FORM, "#{'a&' * 10}#{last}", key: nil), last
+  def test_a_form_beyond_a_limit_is_protected_only_if_it_has_a_key
+    { "idempotency_key=&idempotency_key=#{new_key}" => true, 'idempotency_key=' => false,
+      'a=idempotency_key' => false }.each do |last, is_replay|
+      app = rack_app(max_body_values: 100)
+      responses = Array.new(2) do
+        post(key: nil, app: app, env: { 'CONTENT_TYPE' => FORM, input: "#{'a&' * 10}#{last}" })
+      end
+      assert_equal [201, 201], responses.map(&:status), last
+      assert_equal is_replay, responses.last['Idempotent-Replay'] == 'true', last
     end
   end
 

@@ -10,6 +10,7 @@ const { ContentTooLarge, FILE_MAX, Spool, tooLong, tooMuchText } = require('./sp
 const { isLarge, largeUploadOf } = require('./upload.js');
 
 const FIELD = 'idempotency_key';
+const FIRST_KEY = new RegExp(`(?:^|&)${FIELD}=[^&]+`);
 const BODY_MEMBERS = [
   'arrayBuffer',
   'blob',
@@ -164,7 +165,11 @@ class RequestBody {
       await this.#limits.checkForm(content, type);
     } catch (error) {
       if (!(error instanceof ContentTooLarge)) throw error;
-      // The fingerprint can cover such a form as bytes, but we could not find its hidden key.
+      // The fingerprint covers a URL-encoded form as bytes, so we parse only its first hidden key.
+      if (isUrlEncoded(type) && !(content instanceof Spool)) {
+        const [field = ''] = FIRST_KEY.exec(content.toString('latin1')) ?? [];
+        return { [FIELD]: new URLSearchParams(field).getAll(FIELD) };
+      }
       if (content instanceof Spool || content.includes(this.#nameOfField)) this.refusal = error;
       return undefined;
     }

@@ -96,7 +96,7 @@ class KeyedRequest:
         allows_own_field: bool = False,
     ) -> KeyedRequest:
         """With allows_own_field, the form's idempotency_key may belong to the application."""
-        current, older = fingerprints_of(request, rules.ignored_fields, any(form_keys))
+        current, older = fingerprints_of(request, rules.ignored_fields)
         return cls(
             user=user,
             tenant=tenant,

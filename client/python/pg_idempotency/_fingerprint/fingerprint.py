@@ -72,16 +72,14 @@ class Request:
     limits: Limits = Limits()
 
 
-def fingerprints_of(
-    request: Request, ignored_fields: Sequence[str], has_form_key: bool = False
-) -> tuple[str, list[str]]:
+def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[str, list[str]]:
     """Returns today's fingerprint, and the others that a stored key of this request can have.
 
     A body beyond the limits counts as its bytes. Raises TooLarge if those are of no use: the
     boundary of an upload changes in a retry, and an ignored field must not reach the hash.
     """
     is_upload = media_type_of(request.content_type) == MULTIPART
-    needs_parser = is_upload or has_form_key or bool(ignored_fields)
+    needs_parser = is_upload or bool(ignored_fields)
     if request.form and needs_parser:
         request.form.check(request.content_type, request.limits)
     with contextlib.ExitStack() as stack:

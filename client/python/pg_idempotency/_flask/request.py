@@ -84,14 +84,20 @@ def form_keys_of(source: flask.Request, body: Body, limits: Limits) -> list[str]
     """Returns the values of the hidden field in the whole form. Raises TooLarge."""
     if source.mimetype not in TYPES:
         return []
-    content_type = source.headers["Content-Type"]
+    if _may_parse_form(source, body, limits):
+        return source.form.getlist(FIELD)
+    return forms.keys_in_body(source.headers["Content-Type"], body, limits)
+
+
+def _may_parse_form(source: flask.Request, body: Body, limits: Limits) -> bool:
+    """Whether Werkzeug may parse a form for us. Raises TooLarge for an upload, which needs that."""
     try:
-        check_fields(content_type, body, limits)
-    except BeyondLimit:  # Werkzeug must not parse it for us
-        if source.mimetype == MULTIPART or any(forms.keys_in_body(content_type, body, limits)):
+        check_fields(source.headers["Content-Type"], body, limits)
+    except BeyondLimit:
+        if source.mimetype == MULTIPART:
             raise
-        return []
-    return source.form.getlist(FIELD)
+        return False
+    return True
 
 
 def _set_input(stream: BinaryIO) -> None:
@@ -123,7 +129,7 @@ def described(source: flask.Request, body: Body, is_by_field: bool, limits: Limi
     is_gone = body.size == 0 and bool(source.form or source.files)
     # Stored keys cover only the parts of a long form with the hidden field, and not its bytes.
     is_long_form = source.mimetype in TYPES and (source.content_length or 0) >= forms.START
-    is_gone |= is_long_form and is_by_field
+    is_gone |= is_long_form and is_by_field and _may_parse_form(source, body, limits)
     form = None
     if is_gone or source.mimetype == MULTIPART:
         files: list[Any] = [

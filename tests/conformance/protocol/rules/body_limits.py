@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from rules import rule
-from rules.requests import expect_fingerprint
+from rules.requests import FORM, expect_fingerprint
 from script import ORDER
 from trial import Failure, Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -63,3 +63,10 @@ def body_beyond_a_limit_is_hashed_as_bytes_or_refused(t: Trial) -> None:
             except Failure as failure:
                 raise Failure(f"{vector['name']} on {route}: {failure}") from failure
     t.wait_until(lambda: any(map(ADVICE.search, t.log_lines())), "a line with the option")
+
+
+@rule("body_limits", "key_format", "one_transaction", "own_commits", "form_keys")
+def form_beyond_a_limit_is_protected_by_its_hidden_key(t: Trial) -> None:
+    for route in "/any/plain", "/any/own":
+        body = f"idempotency_key={new_key()}&article=".encode() + b"%D0%B0" * 2000
+        expect_acceptance(t, route, body=body, content_type=FORM, key="")

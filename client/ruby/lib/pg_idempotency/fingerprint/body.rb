@@ -111,9 +111,17 @@ class PgIdempotency
       return [] unless @input.match?(/&#{letters}=[^&]/, (3 * name.bytesize) + 3, first: '&')
       raise TooLarge if is_too_long
 
-      urlencoded_bytes.scan(/(?:\A|&)#{letters}=(#{Run.of(/[^&]/)})/).map do |(value)|
-        Multipart.unescape(value.tr('+', ' '))
-      end
+      raw_values(letters).map { |value| Multipart.unescape(value.tr('+', ' ')) }
+    end
+
+    # The fingerprint covers a form beyond the limits as bytes, so we read only its first value.
+    def raw_values(letters)
+      field = /(?:\A|&)#{letters}=(?=[^&])(#{Run.of(/[^&]/)})/
+      urlencoded_bytes.scan(field).flatten
+    rescue BodyLimits::Exceeded
+      raise if @input.long?
+
+      [@input.bytes[field, 1]]
     end
   end
 end
