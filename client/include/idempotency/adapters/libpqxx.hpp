@@ -119,8 +119,7 @@ struct Options {
 /// - `Work tx(database)` sets the mark in its commit if it has written, at no further round trip. If a retry has taken
 ///   the key over, Work::commit throws pqxx::sql_error with IK008.
 /// - If you send COMMIT as SQL in such a Work, the mark comes after the write, and the log warns you. A crash in
-/// between
-///   lets a retry repeat the write, so call Context::mark_effect first.
+///   between lets a retry repeat the write, so call Context::mark_effect first.
 /// - We see only the handler's thread. For another thread, call borrow() in the handler and pass the connection on.
 /// - A mark that is not part of a commit uses one further connection per Database, which is opened with the parameters
 ///   of your connections. Its login role needs USAGE on the schema of our functions.
