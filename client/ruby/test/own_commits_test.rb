@@ -176,6 +176,11 @@ class OwnCommitsTest < OwnCommitsCase
     end
   end
 
+  def test_steps_are_refused_before_any_work
+    assert_outcome(500, [], post('/own/payments') { add('a') })
+    assert_includes log, 'atomic: true'
+  end
+
   def test_a_controller_keeps_its_commits
     app = OrdersController.action(:create)
     assert_outcome(409, %w[a], own(app: app) { add('a') && raise(ItemsController::SoldOut) })

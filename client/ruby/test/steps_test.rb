@@ -30,50 +30,6 @@ class StepsTest < RequestTest
     assert_equal [{ 'item' => { 'name' => 'a' }, 'text' => "\0", 'none' => nil }, nil] * 2, values
   end
 
-  { alone: :call.to_proc,
-    in_a_transactional_test: ->(work) { Item.transaction { work.call } } }.each do |name, around|
-    define_method("test_with_own_commits_a_retry_runs_the_steps_that_are_left_#{name}") do
-      key = new_key
-      hooks = []
-      failures = [proc { raise IOError }, proc { head :bad_gateway }, proc {}, proc { flunk }]
-      statuses = around.call(lambda do
-        failures.map do |failure|
-          post('/own/payments', key: key) do
-            step('a') { add('a') && request.idempotency.on_commit { hooks << 'a' } }
-            instance_exec(&failure)
-            step('b') { add('b') } unless performed?
-          end.status
-        end
-      end)
-      assert_equal [[500, 502, 201, 201], %w[a b], %w[a]], [statuses, items, hooks]
-    end
-  end
-
-  def test_with_own_commits_a_conflict_in_a_step_ends_the_request
-    key = new_key
-    response = post('/own/payments', key: key) do
-      ignoring(Exception) { step('a') { fail_with('serialization_failure') } }
-    end
-    assert_outcome 503, [], response
-    assert_outcome 201, %w[a], post('/own/payments', key: key) { step('a') { add('a') } }
-  end
-
-  def test_with_own_commits_another_request_cannot_continue_the_steps
-    key = new_key
-    statuses = %w[a b].map do |name|
-      post("/own/payments?#{name}", key: key) { step('a') { add(name) } && head(502) }.status
-    end
-    assert_equal [[502, 422], %w[a]], [statuses, items]
-  end
-
-  def test_with_own_commits_a_write_before_the_first_step_is_refused_and_not_repeated
-    key = new_key
-    statuses = Array.new(2) do
-      post('/own/payments', key: key) { add('a') && step('b') { add('b') } }.status
-    end
-    assert_equal [[500, 409], %w[a]], [statuses, items]
-  end
-
   def test_no_connection_is_held_between_steps
     busy = nil
     pay do
@@ -178,7 +134,8 @@ class StepsTest < RequestTest
   def with_example_of_the_readme
     OBSERVER.exec('CREATE TABLE payments (id uuid PRIMARY KEY, amount integer, charge text)')
     Readme.module_eval(Manual.example('rails-steps'))
-    yield PgIdempotency.new(Readme::PaymentsController.action(:create), principal: ->(_env) { 42 })
+    action = Readme::PaymentsController.action(:create)
+    yield PgIdempotency.new(action, principal: ->(_env) { 42 }, atomic: true)
   end
 
   def pay(**options, &handler) = post('/payments', **options, &handler)

@@ -1,4 +1,5 @@
 # The object that handlers find as request.idempotency.
+require 'pg_idempotency/base/errors'
 require 'pg_idempotency/base/keys'
 require 'pg_idempotency/transaction/hooks'
 
@@ -7,6 +8,8 @@ class PgIdempotency
   class Context
     # in_steps throws this tag if the request has no claimed key, and Exchange catches it.
     NEEDS_KEY = Object.new
+    STEPS_WITH_OWN_COMMITS = 'A controller in steps cannot have own commits. Give its route the ' \
+                             'rule atomic: true.'.freeze
 
     def initialize(options, claim: nil, steps: nil, own_commits: nil, on_secret: nil)
       @options = options
@@ -55,6 +58,7 @@ class PgIdempotency
     # route is excluded.
     def in_steps
       throw NEEDS_KEY unless @claim || @steps
+      raise Refused, STEPS_WITH_OWN_COMMITS if @own_commits
 
       @in_steps = true
       nil
@@ -66,7 +70,6 @@ class PgIdempotency
       raise 'step needs in_steps in its controller' unless @in_steps
       raise ArgumentError, 'step needs a block' unless block
 
-      @own_commits = nil # from here on, each step runs its own hooks
       @steps.run(name.to_s, &block)
     end
 

@@ -195,30 +195,16 @@ class PgIdempotency
     # Only errors of the claim are rescued, so that an exception of the handler propagates as it
     # would without a key.
     def with_own_commits(user)
-      own_commits = keyed = nil
+      own_commits = nil
       problem = or_problem do |store|
-        members = members_for(user)
-        keyed = KeyedTransaction.new(store, @lease, members, @events, @log)
         own_commits = OwnCommits.new(store, @lease, handler, @events, @log)
-        own_commits.claim(members)
+        own_commits.claim(members_for(user))
         nil
       end
-      problem || run_with_own_commits(own_commits, keyed)
-    end
+      return problem if problem
 
-    # From its first step on, a handler is treated as it is with atomic: true.
-    def run_with_own_commits(own_commits, keyed)
-      steps = Steps.new(keyed, @lease, @log)
-      outcome = own_commits.respond(steps)
-      case outcome.kind
-      when :responded then outcome.response
-      when :replaced then in_place_of_handler(outcome.response)
-      when :left then response_to(keyed.store_after_steps(outcome.response))
-      end
-    rescue Steps::Refusal => e
-      in_place_of_handler(Response.of(e.reply))
-    rescue StandardError => e
-      steps.begun? ? after_error(e) : raise
+      outcome = own_commits.respond
+      outcome.kind == :replaced ? in_place_of_handler(outcome.response) : outcome.response
     end
 
     # Yields the Store. Returns a problem response if the wait for the key times out, the body is

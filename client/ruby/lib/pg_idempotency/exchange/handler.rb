@@ -28,7 +28,7 @@ class PgIdempotency
     end
 
     # Gives the request the request.idempotency of its key.
-    def prepare(claim:, steps:, own_commits: nil)
+    def prepare(claim:, steps: nil, own_commits: nil)
       @request.remember
       @earlier_cookies = Cookies.names(@env, @env['action_controller.instance']&.response)
       @has_secret = @rules.one_time_secret

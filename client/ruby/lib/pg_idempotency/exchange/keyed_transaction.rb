@@ -74,14 +74,6 @@ class PgIdempotency
       Outcome.new(kind: :replaced, reply: e.reply)
     end
 
-    # Opens the request again, with attempts of its own, and closes it with this response.
-    def store_after_steps(response)
-      response.effect = true
-      @objection = nil
-      @retry = Retry.new
-      attempts { response }
-    end
-
     def for_step(name)
       KeyedTransaction.new(@store, @lease, @request.merge(step: name), @events.of_step(name), @log)
     end
@@ -109,6 +101,14 @@ class PgIdempotency
 
       @log.warn(NO_STATEMENT) unless response.error? || transaction.used?
       response
+    end
+
+    # Opens the request again, with attempts of its own, and closes it with this response.
+    def store_after_steps(response)
+      response.effect = true
+      @objection = nil
+      @retry = Retry.new
+      attempts { response }
     end
 
     def attempts(&work)

@@ -52,7 +52,7 @@ class PgIdempotency
     # The exception that ends the request, even if the handler rescues it.
     attr_reader :ending
 
-    # Create the object before the request's own transaction begins, if it has one.
+    # Create the object before the request's own transaction begins.
     def initialize(keyed, lease, log)
       @keyed = keyed
       @lease = lease
@@ -68,8 +68,6 @@ class PgIdempotency
     def before_first(&block)
       @before_first = block
     end
-
-    def begun? = @names.any?
 
     # The block runs the handler. If a step has ended the request, its exception overrides whatever
     # the handler does afterwards.
@@ -106,7 +104,7 @@ class PgIdempotency
     def admit(name)
       stop(@ending) if @ending
       stop(Limits.error(:step_in_thread, @log)) unless Thread.current == @thread
-      @before_first.call unless begun?
+      @before_first.call if @names.empty?
       stop(Limits.error(:step_in_transaction, @log)) if in_transaction?
       stop(Limits.error(:step_twice, @log)) if @names.include?(name)
       @names << name

@@ -139,7 +139,6 @@ class PgIdempotency
       end
 
       def hooks? = @hooks.any?
-      def effect? = @is_marked || hooks? || @key.handler_wrote?
 
       # Work that goes on after the response can add a hook too, which then runs at once if the
       # other hooks have run.

@@ -18,9 +18,6 @@ class PgIdempotency
       def marked_at_close? = false
       def commits_with?(_driver) = false
 
-      # Only an EnclosedKey can have writes that have not marked it yet.
-      def handler_wrote? = false
-
       # The SQL that marks the key if the driver's transaction has written, or nil if the driver is
       # connected to another database.
       def mark_text(driver) = (@store.mark_text(claim) if driver.database == @database)

@@ -37,7 +37,6 @@ class PgIdempotency
       def committed? = false
       def marked_at_close? = @is_marked
       def commits_with?(driver) = @driver.same_connection?(driver)
-      def handler_wrote? = @is_marked || Watcher.unwatched { (@driver.writers - @writers).any? }
       def mark_text(_driver) = nil
 
       def mark(_lock_timeout)
@@ -46,7 +45,7 @@ class PgIdempotency
 
       def close(facts, body)
         Watcher.unwatched do
-          @is_marked = handler_wrote?
+          @is_marked ||= handler_wrote?
           call(@store.mark_text(claim, always: true)) if @is_marked
           Store::Reply.of(call(@store.close(claim, facts, body)))
         end
@@ -54,6 +53,7 @@ class PgIdempotency
 
       private
 
+      def handler_wrote? = (@driver.writers - @writers).any?
       def call(statement) = EnclosedKey.in_savepoint(@driver, statement)
     end
   end

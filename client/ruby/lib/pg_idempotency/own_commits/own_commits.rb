@@ -1,7 +1,6 @@
 # Runs a request with own commits, as docs/protocol.md says: claim the key, let the handler commit
 # by itself, and close the key. The replies of the SQL functions say what comes next.
 require 'pg_idempotency/base/compat'
-require 'pg_idempotency/base/limits'
 require 'pg_idempotency/http/response'
 require 'pg_idempotency/own_commits/attempt'
 require 'pg_idempotency/own_commits/background'
@@ -30,11 +29,9 @@ class PgIdempotency
                    'response to such an error is a 5xx.'.freeze
     LOST_MARK = 'had committed, but its key has lost that commit. Either PostgreSQL has lost it ' \
                 'in a crash or a failover, or somebody has deleted the key.'.freeze
-    FREE_KEY = { status: 503, temporary: true }.freeze
     FIRST_USE = Mutex.new
 
     # kind is :responded if the response is the handler's, and :replaced if it is the server's.
-    # It is :left if the handler has gone on in steps, and its response is not yet stored.
     Outcome = Struct.new(:kind, :response)
 
     # Other gems wrap the same methods with alias_method, which fails after a prepend, so we install
@@ -60,7 +57,6 @@ class PgIdempotency
       @attempt = nil
       @unknown_outcome = nil
       @exception = nil # of the handler
-      @steps = nil
       @outer_commit = nil # an OuterCommit, if the handler has left writes for one
       @status_without_response = 500
     end
@@ -78,10 +74,8 @@ class PgIdempotency
       @unknown_outcome = UnknownOutcome.new(request, key.claim, @events, @log)
     end
 
-    # Call respond after claim. Returns an Outcome, or raises the exception of the handler or the
-    # one with which a step has ended the request.
-    def respond(steps)
-      @steps = steps
+    # Call respond after claim. Returns an Outcome, or raises the exception of the handler.
+    def respond
       return SLOW_ATTEMPTS.running(@request) { run_handler } if @attempt
 
       @events.report_reply(@reply)
@@ -94,11 +88,9 @@ class PgIdempotency
       is_reported = false
       outcome = unless_warden_throws { call_handler }
       is_reported = true
-      return outcome if @steps.begun? || !outcome.response.is_a?(Response)
-
-      close_when_final(outcome.response)
+      outcome.response.is_a?(Response) ? close_when_final(outcome.response) : outcome
     rescue StandardError => e
-      raise if is_reported || @steps.begun?
+      raise if is_reported
 
       is_reported = true
       after_exception(e)
@@ -108,8 +100,7 @@ class PgIdempotency
       raise
     ensure
       # The run is not yet reported if a timeout or a throw has ended it.
-      is_open = !is_reported && !@steps.begun?
-      close(@handler.facts_of_failure(@status_without_response)) if is_open
+      close(@handler.facts_of_failure(@status_without_response)) unless is_reported
     end
 
     # After a failed login, Devise leaves the controller with throw :warden, and responds with a
@@ -122,25 +113,13 @@ class PgIdempotency
 
     def call_handler
       Attempt.current&.mark # a handler that sends this request will not see its writes
-      @steps.before_first { free_key_for_steps }
-      @handler.prepare(claim: @reply.claim, steps: @steps, own_commits: @attempt)
+      @handler.prepare(claim: @reply.claim, own_commits: @attempt)
       @events.report(:started)
-      status, headers, body = following_open_writes { @steps.unless_ended { @handler.call } }
+      status, headers, body = following_open_writes { @handler.call }
       stream = Stream.new(body, @handler)
-      is_held_back = @steps.begun? || stream.hold_back?(status, headers)
-      return streamed(status, headers, stream) unless is_held_back
+      return streamed(status, headers, stream) unless stream.hold_back?(status, headers)
 
-      response = @handler.response_of(status, headers, stream.read)
-      Outcome.new(@steps.begun? ? :left : :responded, response)
-    end
-
-    # A request in steps holds no key between them, so that a retry can continue after a crash.
-    # That retry would repeat an earlier effect.
-    def free_key_for_steps
-      raise Limits.error(:work_before_steps, @log) if @attempt.effect?
-
-      Retry.new.run { @attempt.close(FREE_KEY, nil) }
-      release_connection
+      Outcome.new(:responded, @handler.response_of(status, headers, stream.read))
     end
 
     # The handler can leave writes in a transaction of an earlier middleware. A success then waits
@@ -152,7 +131,7 @@ class PgIdempotency
     ensure
       drivers = transactions.drivers(@lease.deadline).select { |driver| open_write?(driver) }
       can_wait = response && response.first.to_i < 400 && @attempt.key.committed?
-      if drivers.any? && !@steps.begun?
+      if drivers.any?
         can_wait ? @outer_commit = OuterCommit.new(@attempt, drivers) : @attempt.mark
       end
     end
