@@ -82,8 +82,8 @@ export interface Wrappers {
   /**
    * Wraps a handler that calls other services. It runs in steps, see request.idempotency.step(),
    * and holds no connection between them. If another adapter of this package runs first, such as
-   * app.use(protection), middleware between that adapter and inSteps() must not write or lock a
-   * row.
+   * app.use(protection), the route needs the rule atomic: true, and middleware between that adapter
+   * and inSteps() must not write or lock a row.
    */
   inSteps<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /** A plugin for Fastify. It works for the routes that you add after it. */

@@ -91,9 +91,9 @@ for (const [kind, [options, headers]] of Object.entries(PASSING)) {
 }
 
 /** Serves a handler in steps behind the middleware. Its bank is down for the first request. */
-async function paymentsBehind(between = (req, res, next) => next()) {
+async function paymentsBehind(routes, between = (req, res, next) => next()) {
   const [pool, name, key] = [newPool(), randomUUID(), newKey()];
-  const protection = protect(pool, { principal: () => principal, onEvent() {} });
+  const protection = protect(pool, { principal: () => principal, routes, onEvent() {} });
   let isDown = true;
   const pay = async (req, res) => {
     await req.idempotency.step('reserve', () => insert(pool, name));
@@ -116,8 +116,14 @@ async function paymentsBehind(between = (req, res, next) => next()) {
   return { send, rows: () => effects(name) };
 }
 
-test('steps behind the middleware go on after a failure', async () => {
-  const { send, rows } = await paymentsBehind();
+test('steps behind the middleware do not run without the rule atomic', async (t) => {
+  t.mock.method(console, 'error', () => {});
+  const { send, rows } = await paymentsBehind({});
+  assert.deepEqual([await send(), await send(), await rows()], ['500', '500', 0]);
+});
+
+test('steps behind the middleware go on after a failure with the rule atomic', async () => {
+  const { send, rows } = await paymentsBehind({ 'POST /': { atomic: true } });
   assert.deepEqual(
     [await send(), await send('{"other": 1}'), await send(), await send(), await rows()],
     ['500', '422 idempotency_key_reuse', '201', '201 replay', 1],
@@ -128,6 +134,6 @@ test('a write between the middleware and the steps fails, and is not repeated', 
   t.mock.method(console, 'error', () => {});
   collectWarnings(t);
   const log = (req, res, next, pool) => insert(pool, 'log').then(() => next());
-  const { send, rows } = await paymentsBehind(log);
+  const { send, rows } = await paymentsBehind({}, log);
   assert.deepEqual([await send(), await send(), await rows()], ['500', '409 outcome_unknown', 0]);
 });

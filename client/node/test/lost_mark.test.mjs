@@ -95,7 +95,7 @@ for (const [name, [expected, work]] of Object.entries(HANDLERS)) {
   });
 }
 
-test('a transaction that is still open at the response makes the outcome unknown for a retry', async () => {
+test('a transaction that is still open at the response makes the outcome unknown', async () => {
   let client;
   const { send } = losingService(async ({ pool, write }) => {
     client = await begin(pool);
@@ -104,7 +104,7 @@ test('a transaction that is still open at the response makes the outcome unknown
   });
   const first = await send();
   await commit(client);
-  assert.deepEqual([first, await send()], ['201', UNKNOWN[1]]);
+  assert.deepEqual([first, await send()], UNKNOWN);
 });
 
 for (const [status, expected] of [

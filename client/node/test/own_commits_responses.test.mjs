@@ -300,7 +300,7 @@ test('Express: a wrapper inside of the middleware does nothing', async () => {
   ]);
 });
 
-test('steps win over the option, also inside of own commits', async () => {
+test('steps win over the option, and inside of own commits they fail before any work', async () => {
   const made = protection();
   let steps = 0;
   const handler = made.inSteps(async (req, res) =>
@@ -312,5 +312,6 @@ test('steps win over the option, also inside of own commits', async () => {
     '200 replay',
   ]);
   const inside = await read(await withKey(await listen(express().use(made, handler)))());
-  assert.deepEqual([inside.status, steps], [200, 2]);
+  assert.deepEqual([inside.status, steps], [500, 1]);
+  assert.match(inside.text, /Give this route the rule atomic: true/);
 });

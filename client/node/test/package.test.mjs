@@ -222,7 +222,7 @@ test('the programs in README.md run, and a retry gets the first response', async
   const wholeOf = (part) => `import express from 'express';
     import pg from 'pg';
     import { idempotency } from 'pg-idempotency';
-    const { pool, idempotent, inSteps } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 42 });
+    const { pool, idempotent, inSteps } = idempotency(new pg.Pool({ database: 'shop' }), { principal: () => 42, routes: { 'POST /orders': { atomic: true } } });
     const bank = { charge: async () => ({ id: 'ch_1' }) };
     const api = express.Router();
     ${part.replace('/payments', '/orders')}

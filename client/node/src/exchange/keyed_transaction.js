@@ -107,23 +107,6 @@ class KeyedRequest {
     }
   }
 
-  /** Makes the steps for a handler that holds no transaction, nor its key. */
-  newSteps() {
-    return new Steps(this.#parts, this.#keyed);
-  }
-
-  /**
-   * Stores the response of a handler that has begun with own commits, and has gone on in steps.
-   * @param {Result} result
-   * @param {Steps} steps
-   */
-  async respondAfterSteps(result, steps) {
-    this.#result = steps.refusal ?? result;
-    const isStorable = this.#judgeSteps(steps) === 'close_after_steps';
-    const final = this.#responseTo(isStorable ? await this.#closeAfterSteps() : ROLLED_BACK);
-    return result !== 'passed' && result.isSent ? result : final;
-  }
-
   /** @type {Work} */
   async #run(transaction, claim) {
     const { route, context } = this.#parts;
@@ -200,7 +183,7 @@ class KeyedRequest {
       this.#result = responseIfDoomed(this.#parts.route, steps.failure, result);
       return 'roll_back';
     }
-    const isStorable = result !== 'passed' && !result.isIncomplete && !hidesException(result);
+    const isStorable = result !== 'passed' && !hidesException(result);
     return isStorable ? 'close_after_steps' : 'roll_back';
   }
 
@@ -249,7 +232,7 @@ class KeyedRequest {
     await transaction.finish();
     const hasWritten = await transaction.undoAndAsk();
     await transaction.end();
-    context.steps = this.newSteps();
+    context.steps = new Steps(this.#parts, this.#keyed);
     if (!hasWritten) {
       transaction.resume();
       return;

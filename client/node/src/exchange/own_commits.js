@@ -20,7 +20,6 @@ const {
   warnOfNoWrite,
   warnOfStoredOutage,
 } = require('./responses.js');
-const { KeyedRequest } = require('./keyed_transaction.js');
 const { describeCase, failureOf } = require('./unknown_outcome.js');
 
 /** @typedef {import('../http/messages.js').Response} Response */
@@ -44,14 +43,12 @@ const SHORT_WAIT = { text: "SET LOCAL lock_timeout = '200ms'" };
 const LOST_WRITE =
   'but the database has lost its write in a crash or a failover, or its key was deleted. Check ' +
   'whether the request took effect.';
-const WRITTEN_BEFORE_STEPS =
-  'has written before inSteps(), and each retry would repeat that. Write in a step, or before ' +
-  'this package runs.';
+const IN_STEPS =
+  'runs in steps, which cannot be combined with own commits. ' +
+  'Give this route the rule atomic: true.';
 
 /** @type {Facts} It frees a key that has no mark. */
 const NOT_RUN = { response: { status: 503 } };
-/** @type {Facts} It removes the claim at once, so that steps can open the key. */
-const LEFT_TO_STEPS = { response: { status: 503, temporary: true } };
 
 /** @param {any} error */
 const isBusy = (error) => BUSY.test(error.code) || error.cause instanceof NoReply;
@@ -59,8 +56,6 @@ const isBusy = (error) => BUSY.test(error.code) || error.cause instanceof NoRepl
 class OwnCommitsRequest {
   #parts;
   #opening;
-  /** It takes over if the handler turns out to run in steps. */
-  #inSteps;
   /** Whether the server may have committed a claim whose reply we have not got. */
   #isInDoubt = false;
   /** @type {Facts['response']} What the latest try of the close has told the server. */
@@ -77,7 +72,6 @@ class OwnCommitsRequest {
   constructor(parts, opening) {
     this.#parts = parts;
     this.#opening = { ...opening, attempt: randomUUID() };
-    this.#inSteps = new KeyedRequest(parts, opening);
   }
 
   /**
@@ -148,46 +142,29 @@ class OwnCommitsRequest {
     route.report('started');
     context.beginAttempt(undefined, claim);
     context.markEffect = () => attempt.markAlone();
-    context.beginSteps = () => this.#beginSteps(attempt, claim);
+    context.beginSteps = () => Promise.reject(route.logged(route.error(IN_STEPS)));
 
     const own = { idempotency: context.idempotency, attempt };
     const isUsed = () => attempt.isUsed || !context.hooks.isEmpty;
     const result = await scope.run(own, () => handler.respondUntouched(isUsed));
-    if (context.steps) {
-      attempt.onResponse(Promise.resolve());
-      return this.#inSteps.respondAfterSteps(result, context.steps);
-    }
     if (result === 'passed') {
       // The next handler claims this key again. A write that begins only now, as an ORM's may, is
       // like one of earlier middleware, and its mark would refuse that handler.
       attempt.stopWatching();
     } else if (reportedStatusOf(result) < 400 && attempt.openWrites.length > 0) {
-      this.#endAfterCommit(attempt, claim, { ...result, isSent: true });
-      return result;
+      await attempt.forgetReads();
+      if (attempt.openWrites.length > 0) {
+        this.#endAfterCommit(attempt, claim, { ...result, isSent: true });
+        return result;
+      }
     }
     return this.#end(attempt, claim, result);
   }
 
   /**
-   * Gives the claim up, because each step opens the key in a transaction of its own.
-   * @param {Attempt} attempt
-   * @param {string} claim
-   */
-  async #beginSteps(attempt, claim) {
-    const { shared, route, context } = this.#parts;
-    if (context.steps) return;
-    if (attempt.hasMark || attempt.openWrites.length > 0)
-      throw route.logged(route.error(WRITTEN_BEFORE_STEPS));
-    const closing = { claim, ...LEFT_TO_STEPS };
-    await this.#withAttempts(() => shared.store.closeAttempt(shared.shortTransactions, closing));
-    attempt.stopWatching();
-    context.steps = this.#inSteps.newSteps();
-  }
-
-  /**
-   * Middleware may commit only when it has got the response, so the response leaves first, and is
-   * stored after that commit. If the transaction never ends, the key stays claimed, as after a
-   * crash, and nothing but its connection refers to this request.
+   * Earlier middleware may commit only when it has got the response, so the response leaves first,
+   * and is stored after that commit. If the transaction never ends, the key stays claimed, as after
+   * a crash, and nothing but its connection refers to this request.
    * @param {Attempt} attempt
    * @param {string} claim
    * @param {Response} result

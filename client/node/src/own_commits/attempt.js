@@ -9,8 +9,10 @@
  * @property {number} mayWait the milliseconds for which a mark can wait for the key
  */
 /**
- * @typedef {object} Write a transaction in which the handler may have written
+ * @typedef {object} Write a transaction of earlier middleware, in which the handler may have
+ *   written
  * @property {() => boolean} isOpen
+ * @property {() => Promise<boolean>} hasOnlyRead false if the server cannot tell at once
  * @property {() => Promise<boolean>} hasCommitted waits for its end, so call it while it is open
  */
 
@@ -36,8 +38,10 @@ class Attempt {
   hasMark = false;
   /** @type {Set<string>} Those of the statements that have failed while it was watched. */
   sqlstates = new Set();
-  /** @type {Map<object, Write>} For each client, the latest transaction that may have written. */
+  /** @type {Map<object, Write>} The latest one of each client. */
   writes = new Map();
+  /** @type {Set<object>} The clients on which the handler has begun a transaction itself. */
+  ownClients = new Set();
 
   /** @param {Mark} mark */
   constructor(mark) {
@@ -52,7 +56,7 @@ class Attempt {
     return this.#closing !== undefined;
   }
 
-  /** The writes of the handler that still wait for a commit, such as that of earlier middleware. */
+  /** The writes of the handler that still wait for a commit of earlier middleware. */
   get openWrites() {
     return [...this.writes.values()].filter(({ isOpen }) => isOpen());
   }
@@ -60,6 +64,13 @@ class Attempt {
   /** The milliseconds for which a mark can wait for the key. */
   get markWait() {
     return this.#mark.mayWait;
+  }
+
+  /** The text of a query does not show whether its functions write, so this asks the server. */
+  async forgetReads() {
+    for (const [client, write] of this.writes) {
+      if (write.isOpen() && (await write.hasOnlyRead())) this.writes.delete(client);
+    }
   }
 
   /** @param {boolean} always even if the transaction has not written */

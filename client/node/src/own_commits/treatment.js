@@ -43,6 +43,12 @@ function mayWrite({ text }) {
 }
 
 /**
+ * Whether a query begins a transaction.
+ * @param {import('../postgres/driver.js').Shape} query
+ */
+const begins = ({ text = '' }) => commandsOf(text).some(({ control }) => control === 'BEGIN');
+
+/**
  * @param {Command[]} commands of one text
  * @param {boolean} isInTransaction before the first one
  */
@@ -76,4 +82,4 @@ function treatmentOf({ text, isPlain }, status) {
   return isPlainRead(text) ? 'read' : 'wrap';
 }
 
-module.exports = { mayWrite, treatmentOf };
+module.exports = { begins, mayWrite, treatmentOf };

@@ -13,7 +13,7 @@ const {
 const { notifies } = require('../postgres/sql_text.js');
 const { LOST, NO_CONNECTION, TIMEOUT, isSqlstate } = require('../base/retry.js');
 const { inThisRequest, scope } = require('../base/scope.js');
-const { mayWrite, treatmentOf } = require('./treatment.js');
+const { begins, mayWrite, treatmentOf } = require('./treatment.js');
 
 /** @typedef {import('./attempt.js').Attempt} Attempt */
 /** @typedef {import('../postgres/driver.js').Query} Query */
@@ -34,7 +34,8 @@ const HAS_WRITTEN = `CASE
     UNION ALL
     SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
 END`;
-const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark; SELECT WHERE ${HAS_WRITTEN}`;
+const ASK_IF_WRITTEN = `SELECT WHERE ${HAS_WRITTEN}`;
+const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark; ${ASK_IF_WRITTEN}`;
 // A transaction gets its id with its first write, and no such id is a valid UUID. A read-only
 // transaction would not do, because a function can catch the refusal and go on without its write.
 const FAIL_IF_WRITTEN =
@@ -67,6 +68,8 @@ class WatchedClient {
   #lacksCitus;
   /** @type {{ attempt: Attempt, isOpen: () => boolean } | undefined} See #join(). */
   #joined;
+  /** Whether the open transaction of earlier middleware has a notification of a handler. */
+  #isNotifying = () => false;
 
   /** @type {Attempt | undefined} The one that has taken it from the pool. */
   borrower;
@@ -104,19 +107,36 @@ class WatchedClient {
   }
 
   /**
-   * Tells an attempt of the transaction in which a query of its handler may write.
-   * @param {Attempt} attempt
+   * Tells an attempt of a transaction of earlier middleware in which a query of its handler may
+   * write. That middleware can still replace the response. The handler cannot, so the end of a
+   * transaction that it has begun itself must not change what a retry gets.
+   * @param {Attempt} attempt which has not borrowed this client
    * @param {Query} query
    */
   #noteWrite(attempt, query) {
+    if (attempt.hasResponded) return;
     const wire = this.#wire;
-    if (attempt.hasResponded || wire.status === 'idle' || !mayWrite(wire.shapeOf(query))) return;
+    const shape = wire.shapeOf(query);
+    if (begins(shape)) attempt.ownClients.add(this);
+    if (attempt.ownClients.has(this) || wire.status === 'idle' || !mayWrite(shape)) return;
+    if (notifies(shape.text ?? '')) this.#isNotifying = wire.followTransaction();
     const hasCommitted = async () => {
       const result = await wire.nextEnd();
       await this.#last; // by then, the attempt knows of a mark in that commit
       return result;
     };
-    attempt.writes.set(this, { isOpen: wire.followTransaction(), hasCommitted });
+    const hasOnlyRead = () => this.#hasOnlyRead();
+    attempt.writes.set(this, { isOpen: wire.followTransaction(), hasOnlyRead, hasCommitted });
+  }
+
+  /** Whether the open transaction surely has nothing to commit. It waits for no other query. */
+  async #hasOnlyRead() {
+    if (this.#pending > 0 || this.#wire.status !== 'open' || this.#isNotifying()) return false;
+    this.#pending++;
+    const asking = this.#wire.run([ASK_IF_WRITTEN]).finally(() => this.#pending--);
+    this.#last = asking;
+    const { tags, error } = await asking;
+    return !error && !tags.includes(YES);
   }
 
   /**
@@ -133,8 +153,10 @@ class WatchedClient {
     const isLeftAlone = (!attempt && this.#pending === 0) || isEmpty;
     sender?.onWork();
     this.borrower?.onWork();
-    if (sender && sender !== this.borrower) this.#join(sender);
-    if (sender && !isEmpty) this.#noteWrite(sender, args);
+    if (sender && sender !== this.borrower && !isEmpty) {
+      this.#join(sender);
+      this.#noteWrite(sender, args);
+    }
 
     if (isCursor(first)) {
       if (isLeftAlone) return this.#send(...args);

@@ -27,6 +27,7 @@ const ANY_KEY = {
   routes: {
     '/any/own': { temporaryStatuses: [500] },
     '/any/plain': { atomic: true },
+    '/any/steps': { atomic: true },
   },
 };
 const OPTIONS = {
