@@ -89,17 +89,15 @@ def test_task_writes_in_the_session_of_its_request(service, key):
         assert (service.post(key).is_replay, effects()) == (True, ["order", "receipt"])
 
 
-def test_retry_runs_if_the_commit_after_the_tasks_does_not_happen(service):
-    tasks_to_run = [lambda: None, fail]
-
+def test_retry_gets_the_success_that_was_sent_before_a_task_failed(service):
     @route(service)
     async def endpoint(tasks: BackgroundTasks, session=committing_session(service)):
         await write(session, "order")
-        tasks.add_task(tasks_to_run.pop())
+        tasks.add_task(fail)
 
     key = new_key()
-    assert [post(service, key) for _ in range(3)] == [None, 201, 201]
-    assert effects() == ["order"]
+    assert (post(service, key), service.post(key).is_replay) == (None, True)
+    assert effects() == (["order"] if ENDS_EARLY else [])
 
 
 def test_dependencies_end_in_the_same_order_as_without_a_key(service):

@@ -1,9 +1,15 @@
 """Keeps track of a Django transaction that outer code ends after the view has returned."""
 
-from collections.abc import Callable
+import functools
+from collections.abc import Awaitable, Callable
 from typing import Any
 
-from pg_idempotency._own_commits.outer_commit import OpenTransaction, OuterCommit
+from asgiref.sync import sync_to_async
+from django.core.handlers.base import BaseHandler
+
+from pg_idempotency._django import private
+from pg_idempotency._own_commits.outer_commit import Ending, OpenTransaction, OuterCommit
+from pg_idempotency._servers import final_status
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import text_of
 
@@ -15,8 +21,50 @@ def follow(connection: Any, driver: Driver, outer: OuterCommit) -> None:
     if _around_statement not in connection.execute_wrappers:
         connection.execute_wrappers.insert(0, _around_statement)  # execute_wrapper() pops the last
     if connection.in_atomic_block:  # a hook can use the connection only when that block has ended
-        outer.add_part()
-        connection.on_commit(lambda: outer.end_part(is_committed=True))
+        _follow_block(connection, outer)
+
+
+def _follow_block(connection: Any, outer: OuterCommit) -> None:
+    """Our hook goes first, because Django skips the others after one that raises an exception."""
+    has_committed = False
+
+    def hook() -> None:
+        nonlocal has_committed
+        has_committed = True
+        outer.end_part(Ending.COMMITTED)
+
+    def end_if_rolled_back(_: int) -> None:
+        """A rollback drops the hook. For a savepoint, that is our only sign."""
+        if not (has_committed or private.django_has_hook(connection, hook)):
+            outer.end_part(Ending.DISCARDED)
+
+    outer.add_part()
+    private.django_put_hook_first(connection, hook)
+    outer.final_status.listen(end_if_rolled_back)
+
+
+@functools.cache  # once
+def watch_final_status() -> None:
+    private.django_around_middleware(BaseHandler, _respond, _respond_async)
+
+
+def _respond(get_response: Callable[[], Any]) -> Any:
+    with final_status.watching() as final:
+        response = get_response()
+        final.announce(response.status_code)
+        return response
+
+
+async def _respond_async(get_response: Callable[[], Awaitable[Any]]) -> Any:
+    with final_status.watching() as final:
+        status = 500
+        try:
+            response = await get_response()
+            status = response.status_code
+            return response
+        finally:
+            if final.has_listeners:  # they need the thread of the request's connections
+                await sync_to_async(final.announce)(status)
 
 
 def take_transaction(connection: Any) -> OpenTransaction | None:

@@ -209,6 +209,34 @@ def django_before_search(handler: Any, known_match: Callable[[HttpRequest], Any]
     handler.resolve_request = resolve_request
 
 
+def django_around_middleware(
+    handler: Any, around: Callable[..., Any], around_async: Callable[..., Any]
+) -> None:
+    """Makes a class of handlers pass its call of all middleware to one of these functions."""
+    respond, respond_async = handler.get_response, handler.get_response_async
+
+    @functools.wraps(respond)
+    def get_response(self: Any, request: HttpRequest) -> Any:
+        return around(lambda: respond(self, request))
+
+    @functools.wraps(respond_async)
+    async def get_response_async(self: Any, request: HttpRequest) -> Any:
+        return await around_async(lambda: respond_async(self, request))
+
+    handler.get_response, handler.get_response_async = get_response, get_response_async
+
+
+def django_put_hook_first(connection: Any, hook: Callable[[], object]) -> None:
+    """Like on_commit() inside of atomic(), but the hook runs before the earlier ones."""
+    connection.on_commit(hook)
+    connection.run_on_commit.insert(0, connection.run_on_commit.pop())
+
+
+def django_has_hook(connection: Any, hook: Callable[[], object]) -> bool:
+    """Whether a function of on_commit() still waits for its commit."""
+    return any(entry[1] is hook for entry in connection.run_on_commit)
+
+
 @contextlib.contextmanager
 def django_wrapping(connection: Any, wrapper: Callable[..., Any]) -> Iterator[None]:
     """Like Django's execute_wrapper(), but removes exactly this wrapper at the end.

@@ -3,15 +3,20 @@
 Outer middleware commits only once it has the response, and that commit can fail. So the mark goes
 into that commit, and a success is stored afterwards. The adapters tell us of the commit, because it
 happens outside of the handler's context variables.
+
+A transaction can also end without any try to commit it. That is a failure only if the application
+replaces the response too, because a replay has to say what the client was told.
 """
 
 import abc
 import contextlib
+import enum
 import threading
 from collections.abc import Callable, Iterator
 
 from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.watcher import Watcher, current_watcher, watched_by
+from pg_idempotency._servers import final_status
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency._sql.watchdog import watchdog
@@ -25,16 +30,28 @@ class FollowedConnections(Connections):
         """Adds the handler's uncommitted work to outer. has_written() judges each connection."""
 
 
+class Ending(enum.Enum):
+    COMMITTED = enum.auto()
+    DISCARDED = enum.auto()  # by a rollback or a close, without a try to commit
+    FAILED = enum.auto()  # its commit has failed
+
+
+# It learns whether the handler's response stands, and whether it may wait for the database.
+type Callback = Callable[[bool, bool], None]
+
+
 class OuterCommit:
-    """The open work of one request. It has committed when each of its parts has."""
+    """The open work of one request. It has ended when each of its parts has, or one has failed."""
 
     def __init__(self, watcher: Watcher) -> None:
         self.watcher = watcher
+        self.final_status = final_status.current()
         self.has_work = False
-        self._lock = threading.Lock()
-        self._open_parts = 1  # until when_ended() is called, so that no thread can end us earlier
-        self._has_failed = False
-        self._callback: Callable[[bool], None] | None = None
+        self._lock = threading.RLock()  # the garbage collector can end a part at any time
+        self._open_parts = 0
+        self._endings: set[Ending] = set()
+        self._is_status_kept: bool | None = None  # None until the application has sent its status
+        self._callback: Callback | None = None
 
     def add_part(self) -> None:
         """Call end_part() for each call of this method."""
@@ -42,21 +59,41 @@ class OuterCommit:
             self.has_work = True
             self._open_parts += 1
 
-    def end_part(self, is_committed: bool) -> None:
+    def end_part(self, ending: Ending, can_wait: bool = True) -> None:
+        if ending is Ending.DISCARDED and not self.final_status.is_running:
+            ending = Ending.FAILED  # code around the application can replace the response unseen
         with self._lock:
             self._open_parts -= 1
-            self._has_failed |= not is_committed
-            if self._callback is None or (self._open_parts > 0 and not self._has_failed):
-                return
-            callback, self._callback, has_failed = self._callback, None, self._has_failed
-        watchdog.remove(self._give_up)
-        callback(not has_failed)
+            self._endings.add(ending)
+        self._call_if_decided(can_wait)
 
-    def when_ended(self, callback: Callable[[bool], None], at_most_seconds: float) -> None:
-        """The callback learns whether all has committed. It is never called if nobody ends it."""
-        self._callback = callback
+    def when_ended(self, status: int, callback: Callback, at_most_seconds: float) -> None:
+        """status is that of the handler. The callback is never called if nobody ends the work."""
+
+        def compare(sent: int) -> None:
+            self._is_status_kept = sent == status
+            self._call_if_decided(can_wait=True)
+
         watchdog.add(self._give_up, at_most_seconds)
-        self.end_part(is_committed=True)
+        self._callback = callback
+        self.final_status.listen(compare)
+        self._call_if_decided(can_wait=True)
+
+    def _call_if_decided(self, can_wait: bool) -> None:
+        with self._lock:
+            callback, stands = self._callback, self._response_stands()
+            if callback is None or stands is None:
+                return
+            self._callback = None
+        watchdog.remove(self._give_up)
+        callback(stands, can_wait)
+
+    def _response_stands(self) -> bool | None:
+        """Returns None while that is open."""
+        is_status_right = self._is_status_kept if Ending.DISCARDED in self._endings else True
+        if Ending.FAILED in self._endings or is_status_right is False:
+            return False
+        return None if self._open_parts > 0 else is_status_right
 
     def _give_up(self) -> None:
         """The callback refers to the request, which may be all that keeps a connection in use."""
@@ -80,7 +117,7 @@ class OpenTransaction:
     @contextlib.contextmanager
     def committing(self, can_carry_mark: bool = True) -> Iterator[None]:
         """Encloses the adapter's commit. That carries at most one mark, so the others go first."""
-        is_committed = False
+        ending = Ending.FAILED
         try:
             can_commit = not (self._mark_if_ended_unseen() or self._driver.has_failed())
             carried = (current_watcher() or self._waiting[0].watcher) if can_carry_mark else None
@@ -89,14 +126,17 @@ class OpenTransaction:
                     outer.watcher.mark_first()
             with watched_by(carried or current_watcher()):
                 yield
-            is_committed = can_commit
+            if can_commit:
+                ending = Ending.COMMITTED
         finally:
-            self._end(is_committed)
+            for outer in self._waiting:
+                outer.end_part(ending)
 
     def note_rollback(self) -> None:
         """Call this before the rollback, or before the connection closes."""
         self._mark_if_ended_unseen()
-        self._end(is_committed=False)
+        for outer in self._waiting:  # the caller can be the garbage collector
+            outer.end_part(Ending.DISCARDED, can_wait=False)
 
     @contextlib.contextmanager
     def ending_with(self, text: Text) -> Iterator[None]:
@@ -117,7 +157,3 @@ class OpenTransaction:
             with contextlib.suppress(Exception):  # the application's rollback must not fail
                 outer.watcher.mark_first()
         return True
-
-    def _end(self, is_committed: bool) -> None:
-        for outer in self._waiting:
-            outer.end_part(is_committed)

@@ -16,6 +16,7 @@ from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.runner import has_background_threads
 from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency._fingerprint.forms import TYPES
+from pg_idempotency._servers import final_status
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -109,8 +110,9 @@ class Client:
     async def _run(self, application: Callable[..., Awaitable[None]], scope: Scope) -> None:
         scope[CLIENT] = self
         try:
-            with self._cancellation.scope():
-                await application(scope, self._receive_for_application, self._send_for_application)
+            with self._cancellation.scope(), final_status.watching() as final:
+                send = functools.partial(self._send_for_application, final)
+                await application(scope, self._receive_for_application, send)
         finally:
             scope.pop(CLIENT, None)
             self._has_response.set()
@@ -126,8 +128,11 @@ class Client:
             await self._has_response.wait()
         return {"type": DISCONNECT}
 
-    async def _send_for_application(self, message: Message) -> None:
+    async def _send_for_application(
+        self, final: final_status.FinalStatus, message: Message
+    ) -> None:
         if message["type"] == "http.response.start":
+            final.announce(message["status"])
             if message["status"] >= 400:  # with a 202, a middleware wants the handler to go on
                 self._time_out()
             if message["status"] < 500:

@@ -5,6 +5,7 @@ The state is kept in their attribute info, so it ends with them if nobody ever c
 
 import contextlib
 import dataclasses
+import functools
 import weakref
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -15,14 +16,14 @@ from sqlalchemy.engine import Connection, Engine
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import Pool
 
-from pg_idempotency._own_commits.outer_commit import OpenTransaction, OuterCommit
+from pg_idempotency._own_commits.outer_commit import Ending, OpenTransaction, OuterCommit
 from pg_idempotency._own_commits.watcher import Watcher, current_watcher, watched_by
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import text_of
 from pg_idempotency._sqlalchemy import fixtures, sessions
 
-# In a connection's info: its OpenTransaction. In a session's info: a dict that says for each
-# Follower whether it still waits for a flush. Several requests can share a scoped session.
+# In a connection's info: its OpenTransaction. In a session's info: a dict with the _SessionPart of
+# each Follower. Several requests can share a scoped session.
 OPEN = "pg_idempotency.open"
 
 
@@ -35,6 +36,27 @@ class _Used:
 
 
 _used: weakref.WeakKeyDictionary[Watcher, _Used] = weakref.WeakKeyDictionary()
+
+
+class _SessionPart:
+    """The unflushed changes of a session. Its connections tell us what becomes of the others."""
+
+    def __init__(self, session: Session, outer: OuterCommit, needs_flush: bool) -> None:
+        self.needs_flush = needs_flush
+        self.is_committing = False
+        self._outer = outer
+        outer.add_part()
+        # A session that nobody closes has no event for its end.
+        self._finalizer = weakref.finalize(session, self._end, can_wait=False)
+        self._finalizer.atexit = False
+
+    def end(self) -> None:
+        self._finalizer.detach()
+        self._end(can_wait=True)
+
+    def _end(self, can_wait: bool) -> None:
+        ending = Ending.DISCARDED if self.needs_flush else Ending.COMMITTED
+        self._outer.end_part(Ending.FAILED if self.is_committing else ending, can_wait)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -80,10 +102,9 @@ class Follower:
         transaction.add(self.outer)
 
     def _follow_session(self, session: Session, needs_flush: bool) -> None:
-        followers = session.info.setdefault(OPEN, {})
-        if self not in followers:
-            self.outer.add_part()
-            followers[self] = needs_flush
+        parts = session.info.setdefault(OPEN, {})
+        if self not in parts:
+            parts[self] = _SessionPart(session, self.outer, needs_flush)
 
 
 def note_possible_write(watcher: Watcher, connection: Connection) -> None:
@@ -108,6 +129,7 @@ def listen() -> None:
     """Call this once."""
     event.listen(Session, "after_attach", _note_session)
     event.listen(Session, "before_flush", _before_flush)
+    event.listen(Session, "before_commit", functools.partial(note_commit, is_committing=True))
     event.listen(Session, "after_transaction_end", _after_transaction_end)
     event.listen(Pool, "close", _before_close)
 
@@ -119,16 +141,22 @@ def _note_session(session: Session, _: object) -> None:
 
 
 def _before_flush(session: Session, *_: object) -> None:
-    for follower in session.info.get(OPEN, ()):
+    for follower, part in session.info.get(OPEN, {}).items():
         follower.before_flush(session)
-        session.info[OPEN][follower] = False
+        part.needs_flush = False
+
+
+def note_commit(session: Session, *, is_committing: bool) -> None:
+    """A commit can fail in its flush, and its connection then sees only a rollback."""
+    if OPEN in session.info and not session.in_nested_transaction():
+        for part in session.info[OPEN].values():
+            part.is_committing = is_committing
 
 
 def _after_transaction_end(session: Session, ended: Any) -> None:
-    """If the session has flushed, its connections have told us whether they committed."""
     if ended.parent is None:
-        for follower, needs_flush in session.info.pop(OPEN, {}).items():
-            follower.outer.end_part(is_committed=not needs_flush)
+        for part in session.info.pop(OPEN, {}).values():
+            part.end()
 
 
 def _before_close(_: object, record: Any) -> None:

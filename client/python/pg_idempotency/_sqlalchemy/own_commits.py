@@ -282,6 +282,7 @@ def _mark_first(*_: object) -> None:
 
 
 def _before_hooks_of_session(session: Session) -> None:
+    outer_commit.note_commit(session, is_committing=False)
     if len(session.dispatch.after_commit) > 1:  # this function is one of them
         _mark_first()
 
