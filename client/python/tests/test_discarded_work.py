@@ -105,6 +105,44 @@ def test_retry_runs_if_the_flush_of_a_commit_fails_in_a_teardown(start: Start) -
     expect_two_runs(service, 201)
 
 
+def test_retry_runs_if_a_teardown_fails_before_its_commit(start: Start) -> None:
+    service = start("flask", atomic=False)
+    session = service.session()
+    failures = [RuntimeError("a test")]
+
+    @service.app.teardown_appcontext
+    def commit(_: object) -> None:
+        with session:
+            if failures:
+                raise failures.pop()
+            session.commit()
+
+    service.handle(lambda _: session.add(Effect(name="order")))
+    key = new_key()
+    with contextlib.suppress(RuntimeError):  # a server sends a 500
+        service.post(key)
+    retry = service.post(key)
+    assert (retry.status, retry.is_replay, effects()) == (201, False, ["order"])
+
+
+def test_committed_write_is_replayed_if_a_middleware_sends_another_success(start: Start) -> None:
+    service, hooks = start("flask", atomic=False), list[int]()
+    session = service.session()
+    service.app.teardown_appcontext(lambda _: session.close())
+    service.app.after_request(lambda _: flask.Response(status=204))
+
+    @service.handle
+    def handler(context: Any) -> None:
+        context.write("order")
+        WRITES["object"](session)
+        context.on_commit(lambda: hooks.append(1))
+
+    key = new_key()
+    service.post(key)
+    assert sql("SELECT state FROM idempotency_keys WHERE key = %s", key) == ["completed"]
+    assert hooks == [1]
+
+
 def test_success_is_stored_if_one_session_commits_and_one_is_discarded(start: Start) -> None:
     service = start("flask", atomic=False)
     kept, discarded = service.session(), service.session()

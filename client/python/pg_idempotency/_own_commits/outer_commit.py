@@ -71,7 +71,9 @@ class OuterCommit:
         """status is that of the handler. The callback is never called if nobody ends the work."""
 
         def compare(sent: int) -> None:
-            self._is_status_kept = sent == status
+            # Middleware can also turn a redirect into a 2xx, which is true of a committed write.
+            confirms_write = 200 <= sent < 300 and self.watcher.has_marked
+            self._is_status_kept = sent == status or confirms_write
             self._call_if_decided(can_wait=True)
 
         watchdog.add(self._give_up, at_most_seconds)

@@ -72,12 +72,17 @@ def call_wsgi(application: WSGI, environ: dict[str, Any], start_response: Any) -
         return application(environ, start_response)
     with watching() as final:
         environ[IN_ENVIRON] = final
+        statuses: list[int] = []
 
         def start(status: str, *arguments: Any, **options: Any) -> Any:
-            final.announce(int(status[:3]))
+            statuses.append(int(status[:3]))
             return start_response(status, *arguments, **options)
 
-        return application(environ, start)
+        # A teardown can still raise after start_response, and the server then sends a 500.
+        body = application(environ, start)
+        if statuses:
+            final.announce(statuses[-1])
+        return body
 
 
 @functools.cache  # once
