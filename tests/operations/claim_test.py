@@ -53,8 +53,9 @@ class Server:
 
     def stop_writers(self) -> None:
         """The background writer also stops, because it adds WAL of its own."""
-        # The first claim of a session reads the catalogs, and pruning their pages adds WAL too.
+        # The first claim and the first check read the catalogs, and pruning their pages adds WAL.
         self.session.execute(opening())
+        self.is_on_disk()
         self.session.execute("TRUNCATE orders; CHECKPOINT")
         query = """SELECT pid FROM pg_stat_activity
                    WHERE backend_type IN ('walwriter', 'background writer')

@@ -26,7 +26,7 @@ database=postgres
 sql postgres 'DROP DATABASE of_the_service' 'DROP ROLE service'
 
 sql postgres 'CREATE ROLE "the app"'
-fault a_format_that_is_none_for_a_role critical settings 'set for ROLE "the app": .*"uuid4".* It must be uuidv7, uuid or text' \
+fault a_format_that_is_none_for_a_role critical settings 'set for ROLE "the app": .*"uuid4".* It must be auto, uuidv7, uuid or text' \
   "ALTER ROLE \"the app\" SET idempotency.key_format = 'uuid4'"
 fault a_wrong_interval_stops_the_cleanup_only warning settings 'idempotency.cleanup_interval' \
   "ALTER ROLE \"the app\" SET idempotency.cleanup_interval = '2 days'"
