@@ -1448,7 +1448,11 @@ BEGIN
   IF value IS NULL OR source = 'default' THEN
     value := coalesce((SELECT s.value FROM @extschema@.idempotency_settings AS s WHERE s.name = idempotency_read_setting.name), defaults ->> name);
     IF NOT has_library OR source IS NOT NULL THEN
-      PERFORM set_config(setting, coalesce(nullif(value, ''), ' '), false); -- an empty value means that nobody has read it
+      BEGIN
+        PERFORM set_config(setting, coalesce(nullif(value, ''), ' '), false); -- an empty value means that nobody has read it
+      EXCEPTION WHEN invalid_parameter_value THEN
+        NULL; -- an older library refuses newer values, such as auto, so this session reads them each time
+      END;
     END IF;
   END IF;
   value := btrim(value, E' \t\r\n');

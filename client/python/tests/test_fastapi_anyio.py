@@ -111,6 +111,23 @@ def test_timeout_does_not_report_a_form_as_cancelled_if_it_has_its_response(star
     assert service.wait_for(scenario())[0] == 200
 
 
+def test_timeout_does_not_lose_the_response_of_a_keyed_endpoint_that_has_ended(start):
+    service = start("fastapi", atomic=False)
+
+    def resource():
+        yield
+
+    @service.app.post(service.path + "/a", dependencies=[Depends(resource)])
+    async def endpoint():
+        service.timeout.cancel()
+
+    async def scenario():
+        with anyio.CancelScope() as service.timeout:
+            return await call(service, {"Idempotency-Key": new_key()})
+
+    assert service.wait_for(scenario())[0] == 200
+
+
 @pytest.fixture(params=[False, True], ids=["own commits", "one transaction"])
 def shop(start, request):
     service = start("fastapi", atomic=request.param)
