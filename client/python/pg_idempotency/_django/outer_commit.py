@@ -7,9 +7,9 @@ from typing import Any
 from asgiref.sync import sync_to_async
 from django.core.handlers.base import BaseHandler
 
+from pg_idempotency._base import final_status
 from pg_idempotency._django import private
 from pg_idempotency._own_commits.outer_commit import Ending, OpenTransaction, OuterCommit
-from pg_idempotency._servers import final_status
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import text_of
 

@@ -14,9 +14,9 @@ import enum
 import threading
 from collections.abc import Callable, Iterator
 
+from pg_idempotency._base import final_status
 from pg_idempotency._own_commits.connections import Connections
 from pg_idempotency._own_commits.watcher import Watcher, current_watcher, watched_by
-from pg_idempotency._servers import final_status
 from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency._sql.watchdog import watchdog

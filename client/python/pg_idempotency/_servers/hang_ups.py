@@ -12,11 +12,11 @@ from collections.abc import Awaitable, Callable, Coroutine, MutableMapping
 from contextlib import AbstractContextManager
 from typing import Any
 
+from pg_idempotency._base import final_status
 from pg_idempotency._exchange.messages import SAFE_METHODS
 from pg_idempotency._exchange.runner import has_background_threads
 from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency._fingerprint.forms import TYPES
-from pg_idempotency._servers import final_status
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
