@@ -6,7 +6,7 @@ import { formPages, idempotency, idempotencyField } from 'pg-idempotency';
 
 const { pool, idempotent, inSteps, keyed } = idempotency(new pg.Pool(), {
   principal: () => 'express',
-  transactionWithoutKey: false,
+  atomic: true,
 });
 formPages.idempotency_key_reuse = '<h1>Sent before</h1>';
 

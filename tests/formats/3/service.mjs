@@ -9,7 +9,7 @@ const { pool, idempotent, inSteps } = idempotency(new pg.Pool(), {
   guest: (req) => req.get('Cart'),
   tenant: (req) => req.get('Tenant'),
   routes: { 'POST /events': { ignoredFields: ['/sent_at'], ttl: '30 days' } },
-  transactionWithoutKey: false,
+  atomic: true,
 });
 
 async function insert(name) {

@@ -15,6 +15,7 @@ class Shop < Rails::Application
                         principal: ->(env) { env['HTTP_USER'] },
                         guest: ->(env) { env['HTTP_CART'] },
                         tenant: ->(env) { env['HTTP_TENANT'] },
+                        atomic: true,
                         routes: {
                           'POST /events' => { ignored_fields: ['/sent_at'], ttl: '30 days' }
                         }
