@@ -67,10 +67,10 @@ WRONG_KEY_FORMAT = (
     "IDEMPOTENCY_KEY_FORMAT = 'text'. With 'uuid', keys can be UUIDs of any version."
 )
 BEYOND_LIMIT = (
-    "refused a body with more than {limit}. The package has to parse an upload, a form with the "
-    "hidden field, and each body of a route with ignored_fields. If your clients need such bodies "
-    "and the process has the memory, raise max_body_values, or in Django "
-    "IDEMPOTENCY_MAX_BODY_VALUES. The limits on bytes of JSON and of text stop growing at 64 MiB."
+    "refused a body with more than {limit}. The package has to parse an upload, and each body of a "
+    "route with ignored_fields. If your clients need such bodies and the process has the memory, "
+    "raise max_body_values, or in Django IDEMPOTENCY_MAX_BODY_VALUES. The limits on bytes of JSON "
+    "and of text stop growing at 64 MiB."
 )
 ANY_KEY = "1 to 255 visible characters"  # in the detail of a 400, if the format is text already
 OUTCOME_UNKNOWN = (
