@@ -1,4 +1,4 @@
-"""Lets pytest FILE also run the tests whose services a script has to build and start."""
+"""Lets pytest FILE run any test, with the tests' secrets and the services that a script starts."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
+
+SECRETS = Path(__file__).parent / "tests/support/secrets.txt"
+os.environ["IDEMPOTENCY_SECRET"] = SECRETS.read_text().strip()
 
 # For each folder: a variable that is set once its services run, and the script that starts them.
 SCRIPTS = {

@@ -9,6 +9,8 @@ set -euo pipefail
 # The user's variables for libpq, and PGCLUSTER, describe another server. PG_CONFIG stays.
 for variable in "${!PG@}"; do [[ $variable == PG_* ]] || unset "$variable"; done
 export PSQLRC=/dev/null
+IDEMPOTENCY_SECRET=$(cat tests/support/secrets.txt)
+export IDEMPOTENCY_SECRET
 # Debian's psql is a Perl script that takes five times as long to start as the program behind it, and the suites start thousands.
 PATH=$("${PG_CONFIG:-pg_config}" --bindir):$PATH
 # The Makefile has made this environment if a chosen suite needs it.

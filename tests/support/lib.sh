@@ -15,6 +15,8 @@ python_apps=client/python:$apps/common:$apps/django:$apps/flask:$apps/fastapi # 
 work=$(mktemp -d)
 chmod 755 "$work" # the server's user works in it too
 failed=0
+IDEMPOTENCY_SECRET=$(cat tests/support/secrets.txt)
+export IDEMPOTENCY_SECRET
 
 finish() {
   local status=$? job cluster
