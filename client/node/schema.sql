@@ -1611,8 +1611,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_time_in(uuid) IS
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. sql/statuses.h has the other
 -- statuses of a row without a response. With an attempt, the new row is unmarked at once.
 --
--- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
--- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
+-- Besides the outcomes of idempotency_begin there are other_secret, and too_old and too_new, by the time in dated_key. For HTTP there are waited and
+-- unknown_principal, in place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
 --
 -- Here and in the other functions that search the table, sequential scans are off. The session keeps its plans until the next ANALYZE, and a plan from
 -- a time when the table was small would scan it. JIT is off because a scan in a trigger of the owner then looks expensive.
@@ -1779,7 +1779,12 @@ BEGIN
       DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND timestamptz_le(k.expires_at, called_at);
       CONTINUE;
     END IF;
-    result.outcome := CASE WHEN stored.state <> 'completed' THEN 'in_progress' WHEN stored.request_sha256 <> sha256 THEN 'reuse' ELSE 'replay' END;
+    result.outcome := CASE
+      WHEN stored.state <> 'completed' THEN 'in_progress'
+      WHEN stored.request_sha256 = sha256 THEN 'replay'
+      WHEN @extschema@.idempotency_is_comparable(stored.request_sha256::bytea, sha256) THEN 'reuse'
+      ELSE 'other_secret'
+    END;
     IF result.outcome <> 'replay' THEN
       result.created_at := stored.created_at;
       RETURN result;
@@ -1798,7 +1803,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_claim(
   uuid, uuid, text, bytea, interval, timestamptz, boolean, uuid, uuid) IS
 'Internal: claims a key, or says why the request cannot have it.';
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_answer(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF outcome = 'too_old' THEN
     RAISE SQLSTATE 'IK006' USING MESSAGE = 'the key is too old', DETAIL = 'It is unknown and older than its ttl, so its first request may have been forgotten.',
@@ -1806,12 +1811,18 @@ BEGIN
   ELSIF outcome = 'too_new' THEN
     RAISE SQLSTATE 'IK006' USING MESSAGE = 'the time in the key is too far ahead', DETAIL = 'It is more than one ttl after the time of the server.',
       HINT = 'Correct the clock of the client.';
+  ELSIF outcome = 'other_secret' THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the key is stored under another secret',
+      DETAIL = 'A library has keyed its fingerprint, '
+        'so this request cannot be compared with the first one.',
+      HINT = 'Send the request through a library that has the same secret.';
   END IF;
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_require_in_time(text) IS
-'Internal: raises IK006 if a claim has found its key too old or too new.';
+COMMENT ON FUNCTION @extschema@.idempotency_require_answer(text) IS
+'Internal: raises the error for an outcome of a claim that idempotency_begin cannot return.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -1822,7 +1833,7 @@ BEGIN
   IF claim.outcome = 'started' THEN
     ignored := @extschema@.idempotency_watch_client() || @extschema@.idempotency_limit_idle_time();
   ELSE
-    PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
+    PERFORM @extschema@.idempotency_require_answer(claim.outcome);
   END IF;
   RETURN (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
 END
@@ -1945,7 +1956,7 @@ BEGIN
       HINT = 'Call idempotency_complete for it.';
   END IF;
   claim := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, key);
-  PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
+  PERFORM @extschema@.idempotency_require_answer(claim.outcome);
   result := (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
   IF result.outcome = 'started' THEN
     PERFORM @extschema@.idempotency_complete(principal_id, key, response_status, response_body, resource_id);
@@ -3042,16 +3053,19 @@ BEGIN
     given := jsonb_strip_nulls(jsonb_build_object('Location', given -> 'Location'));
     body := NULL;
   END IF;
-  BEGIN
-    -- A body that is far too long to be stored is treated as binary, which saves a copy.
-    content := CASE
-      WHEN length(body) <= 64 * 1024 * 1024
-        OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text))
-      THEN convert_from(body, 'UTF8')
+  -- The conversion would tell a sealed body from text too, but only by raising an error.
+  IF NOT @extschema@.idempotency_has_marker(body) THEN
+    BEGIN
+      -- A body that is far too long to be stored is treated as binary, which saves a copy.
+      content := CASE
+        WHEN length(body) <= 64 * 1024 * 1024
+          OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text))
+        THEN convert_from(body, 'UTF8')
+      END;
+    EXCEPTION WHEN data_exception THEN
+      NULL; -- the body is not UTF-8, so it is binary
     END;
-  EXCEPTION WHEN data_exception THEN
-    NULL; -- the body is not UTF-8, so it is binary
-  END;
+  END IF;
   IF opened ? 'attempt' THEN
     RETURN @extschema@.idempotency_close_attempt(opened, response, status, given,
       nullif(content, ''), CASE WHEN content IS NULL THEN body END);
@@ -3083,6 +3097,9 @@ BEGIN
     END IF;
     refusal := @extschema@.idempotency_bind_request(principal, (opened ->> 'key')::uuid, opened);
     IF refusal.status IS NOT NULL THEN
+      IF NOT opened ? 'sealed' THEN
+        refusal := @extschema@.idempotency_unless_sealed(refusal, opened ->> 'correlation_id');
+      END IF;
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
   ELSIF opened ?| '{is_form,existing_handler}' AND NOT opened ? 'has_steps' THEN
@@ -3630,8 +3647,9 @@ BEGIN
       @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry, claim));
   END IF;
 
-  whole := jsonb_strip_nulls(
-    jsonb_build_object('headers', headers, 'body', body, 'base64', encode(binary_body, 'base64')));
+  -- Authorization is a credential, so only the first response has it.
+  whole := jsonb_strip_nulls(jsonb_build_object('headers', headers::jsonb - 'Authorization',
+    'body', body, 'base64', encode(binary_body, 'base64')));
   IF NOT has_effect AND (status / 100 = 3 OR @extschema@.idempotency_is_page(given)) THEN
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store_page(principal, id, status, whole, resource_id, claim));
@@ -4116,8 +4134,8 @@ BEGIN
   END IF;
 
   SELECT * INTO status, headers, body
-  FROM @extschema@.idempotency_as_text(
-    @extschema@.idempotency_response(claim, location, correlation_id));
+  FROM @extschema@.idempotency_as_text(@extschema@.idempotency_unless_sealed(
+    @extschema@.idempotency_response(claim, location, correlation_id), correlation_id));
   IF claim.outcome IN ('waited', 'unknown_principal') THEN
     RAISE EXCEPTION USING
       ERRCODE = CASE claim.outcome WHEN 'waited' THEN 'IK001' ELSE '23503' END,
@@ -4246,19 +4264,25 @@ BEGIN
     FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
   ELSIF stored.state = 'completed' THEN
     claim := (
-      CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
+      CASE
+        WHEN NOT @extschema@.idempotency_is_comparable(stored.request_sha256::bytea, request_sha256)
+        THEN 'other_secret'
+        WHEN stored.request_sha256 <> request_sha256 THEN 'reuse'
+        ELSE 'replay'
+      END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
     IF claim.outcome = 'replay' AND claim.response_status = 102 THEN
       RETURN; -- the request has committed a step, but has no response yet
-    ELSIF @extschema@.idempotency_could_be_step(id, key)
+    ELSIF claim.outcome = 'replay'
+      AND @extschema@.idempotency_could_be_step(id, key)
       AND @extschema@.idempotency_is_of_other_kind(
         '@extschema@.idempotency_keys'::regclass, principal_id, id, NULL, false)
     THEN
       claim.outcome := 'reuse';
     END IF;
     SELECT * INTO status, headers, body
-    FROM @extschema@.idempotency_as_text(
-      @extschema@.idempotency_response(claim, location, correlation_id));
+    FROM @extschema@.idempotency_as_text(@extschema@.idempotency_unless_sealed(
+      @extschema@.idempotency_response(claim, location, correlation_id), correlation_id));
   END IF;
 END
 $$;
@@ -4531,6 +4555,35 @@ COMMENT ON FUNCTION @extschema@.idempotency_claim_over_draft(
   uuid, uuid, text, bytea, interval, uuid) IS
 'Internal: claims the key of a form after the outcome reuse, if its row is a draft.';
 
+-- Refuses a request, and names the stored fingerprint. A library that has its secret opens again.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_offer_other_secret(
+  principal uuid, id uuid, correlation_id text)
+RETURNS @extschema@.idempotency_next
+LANGUAGE plpgsql
+SET enable_seqscan = off
+SET jit = off
+AS $$
+DECLARE
+  stored bytea := (
+    SELECT k.request_sha256
+    FROM @extschema@.idempotency_keys AS k
+    WHERE k.principal_id = principal AND k.key = id);
+  reply @extschema@.idempotency_next;
+BEGIN
+  IF stored IS NULL THEN -- the key was freed just now
+    RETURN @extschema@.idempotency_with_response('send',
+      @extschema@.idempotency_problem('request_in_progress', correlation_id));
+  END IF;
+  reply := @extschema@.idempotency_with_response('send',
+    @extschema@.idempotency_problem('other_secret', correlation_id));
+  reply.claim := json_build_object('fingerprint', encode(stored, 'hex'));
+  RETURN reply;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_offer_other_secret(uuid, uuid, text) IS
+'Internal: the next step of a request whose key is stored under another secret.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_after(
   claim @extschema@.idempotency_claim_result, request jsonb, previous json, principal uuid)
 RETURNS @extschema@.idempotency_next
@@ -4540,6 +4593,7 @@ DECLARE
   location text := request ->> 'location';
   response @extschema@.idempotency_http_response;
   is_added boolean;
+  is_readable boolean;
 BEGIN
   IF claim.outcome = 'in_progress' THEN
     RETURN @extschema@.idempotency_during_attempt(claim.created_at, request);
@@ -4562,7 +4616,16 @@ BEGIN
   END IF;
 
   response := @extschema@.idempotency_response(claim, location, request ->> 'correlation_id');
-  IF claim.outcome = 'replay' AND request -> 'replay_cookies' = 'true' THEN
+  -- Under a keyed fingerprint each binary body is sealed, so one without the marker is damaged, and
+  -- the library would send it as it is.
+  is_readable := CASE
+    WHEN response.binary_body IS NULL THEN true
+    WHEN @extschema@.idempotency_has_marker(response.binary_body) THEN request @> '{"sealed": true}'
+    ELSE NOT @extschema@.idempotency_has_marker(decode(request ->> 'fingerprint', 'hex'))
+  END;
+  IF NOT is_readable THEN
+    response := @extschema@.idempotency_problem('other_secret', request ->> 'correlation_id');
+  ELSIF claim.outcome = 'replay' AND request -> 'replay_cookies' = 'true' THEN
     response.headers := @extschema@.idempotency_with_cookies(
       response.headers, claim.response_status::integer, claim.response_body);
   END IF;
@@ -4612,14 +4675,15 @@ DECLARE
   earlier_principal text := current_setting('app.principal', true);
   ignored text;
 BEGIN
-  -- A shortcut: the usual request has only strings and three flags, which one expression can check.
+  -- A shortcut: the usual request has only strings and four flags, which one expression can check.
   IF (
     CASE jsonb_typeof(request) WHEN 'object' THEN
       request - '{user, key, key_format, action, fingerprint, location, correlation_id, tenant,
         ttl, step, attempt}'::text[]
-        <@ '{"create_principal": false, "mark_first": true, "existing_handler": true}'
+        <@ '{"create_principal": false, "mark_first": true, "existing_handler": true,
+          "sealed": true}'
       AND (NOT request ? 'mark_first' OR request ->> 'attempt' IS NOT NULL)
-      AND NOT request - '{create_principal, mark_first, existing_handler}'::text[]
+      AND NOT request - '{create_principal, mark_first, existing_handler, sealed}'::text[]
         @? 'strict $.* ? (@.type() != "string" && @ != null)'
     END) IS NOT TRUE
   THEN
@@ -4643,6 +4707,7 @@ BEGIN
       "replay_cookies": "true or false",
       "mark_first": "true or false",
       "existing_handler": "true or false",
+      "sealed": "true or false",
       "by_script": "true or false"}'::jsonb);
     IF request @> '{"mark_first": true}' AND request ->> 'attempt' IS NULL THEN
       PERFORM @extschema@.idempotency_refuse_member(
@@ -4775,6 +4840,8 @@ BEGIN
       IF checked.verdict = 'free' THEN
         claim := @extschema@.idempotency_claim(
           principal, coalesce(step_key, key), action, fingerprint, ttl, at, true, key, attempt);
+      ELSIF checked.verdict = 'other_secret' THEN
+        claim.outcome := 'other_secret';
       ELSIF checked.verdict <> 'running' THEN
         RETURN @extschema@.idempotency_after_attempt(
           checked.verdict, checked.first_status, request ->> 'correlation_id');
@@ -4795,7 +4862,10 @@ BEGIN
     THEN
       claim.outcome := 'reuse';
     END IF;
-    IF claim.outcome <> 'started' THEN
+    IF claim.outcome = 'other_secret' THEN
+      RETURN @extschema@.idempotency_offer_other_secret(
+        principal, coalesce(step_key, key), request ->> 'correlation_id');
+    ELSIF claim.outcome <> 'started' THEN
       RETURN @extschema@.idempotency_next_after(claim, request, previous, principal);
     ELSIF key_after_redirects IS NOT NULL THEN
       PERFORM @extschema@.idempotency_keep_redirects(
@@ -4862,6 +4932,7 @@ BEGIN
   IF step_key IS NOT NULL THEN
     members := members || jsonb_build_object(
       'step_key', step_key,
+      'sealed', nullif(request -> 'sealed', 'false'),
       'action', request -> 'action',
       'fingerprint', request -> 'fingerprint',
       'ttl', request -> 'ttl',
@@ -5484,6 +5555,13 @@ BEGIN
       title := 'Conflict';
       detail := 'The first request with this Idempotency-Key has changed data, and did not finish. '
         'Check its result before you send a new key.';
+    WHEN 'other_secret' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'This server cannot read the first request with this Idempotency-Key. '
+        'Check its result before you send a new key.';
+      reason := code;
+      code := 'outcome_unknown';
     WHEN 'response_not_kept' THEN
       status := 409;
       title := 'Conflict';
@@ -5638,6 +5716,7 @@ BEGIN
     @extschema@.idempotency_problem(CASE claim.outcome
       WHEN 'replay' THEN 'conflict'
       WHEN 'reuse' THEN 'idempotency_key_reuse'
+      WHEN 'other_secret' THEN 'other_secret'
       WHEN 'too_old' THEN 'idempotency_key_expired'
       WHEN 'too_new' THEN 'clock_ahead'
       WHEN 'unknown_principal' THEN 'unknown_principal'
@@ -5649,6 +5728,45 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_response(
   @extschema@.idempotency_claim_result, text, text) IS
 'Internal: the response to a request whose key was not started.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_unless_sealed(
+  response @extschema@.idempotency_http_response, correlation_id text)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF @extschema@.idempotency_has_marker(response.binary_body) THEN
+    RETURN @extschema@.idempotency_problem('other_secret', correlation_id);
+  END IF;
+  RETURN response;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unless_sealed(
+  @extschema@.idempotency_http_response, text) IS
+'Internal: replaces a sealed response with a refusal, for a caller that cannot unseal it.';
+-- Recognizes what a library has sealed with a secret that the server never sees. docs/sealing.md
+-- has the format, and extension/keys/sealed.hpp has these two functions for C++.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_marker(bytes bytea)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE CALLED ON NULL INPUT PARALLEL SAFE
+RETURN (pg_catalog.substr(bytes, 1, 4) = pg_catalog.decode('ff494b53', 'hex')) IS TRUE;
+
+COMMENT ON FUNCTION @extschema@.idempotency_has_marker(bytea) IS
+'Internal: whether a body is sealed, or a fingerprint is keyed.';
+
+-- A keyed fingerprint begins with a label: the marker, and four bytes that identify the secret.
+-- Fingerprints with different labels always differ, so they cannot tell a retry from another
+-- request. Whatever treats a changed request differently from a retry has to ask this first.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_comparable(one bytea, other bytea)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
+RETURN pg_catalog.substr(one, 1, 8) = pg_catalog.substr(other, 1, 8)
+  OR NOT (@extschema@.idempotency_has_marker(one) OR @extschema@.idempotency_has_marker(other));
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_comparable(bytea, bytea) IS
+'Internal: whether two fingerprints are keyed with the same secret, or are both plain.';
 -- Finds out whether a handler has written anything.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
@@ -5853,7 +5971,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind(regclass, uuid, uui
 -- Deletes the draft with this key so that a changed form can claim the key, and returns the deleted
 -- row as JSON in draft, so that it can be restored. A draft without an effect is not returned,
 -- because the next request is more likely to be repeated than the one that it has corrected. Nor is
--- one that has the same fingerprint, or that a concurrent request has deleted first.
+-- one that has the same fingerprint, or that a concurrent request has deleted first. A draft under
+-- another secret may be this very request, so it does not count as a draft.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -5861,22 +5980,30 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   is_draft text := $sql$principal_id = $1 AND key = $2 AND starts_with(action, '(draft) ')$sql$;
+  stored bytea;
   taken record;
 BEGIN
-  EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE %s)', keys, is_draft)
-  INTO was_draft
+  EXECUTE format('SELECT request_sha256 FROM %s WHERE %s', keys, is_draft)
+  INTO stored
   USING principal, id;
-  IF NOT was_draft THEN
+  was_draft := stored IS NOT NULL;
+  IF was_draft THEN
+    EXECUTE format('SELECT %s.idempotency_is_comparable($1, $2)',
+      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+    INTO was_draft
+    USING stored, fingerprint;
+  END IF;
+  IF NOT was_draft OR stored = fingerprint THEN
     RETURN;
   END IF;
 
   EXECUTE format($query$
     DELETE FROM %s
-    WHERE %s AND request_sha256 <> $3
+    WHERE %s AND request_sha256 = $3
     RETURNING action, request_sha256, response_status, response_body, resource_id, created_at,
       expires_at$query$, keys, is_draft)
   INTO taken
-  USING principal, id, fingerprint;
+  USING principal, id, stored;
   IF NOT starts_with(taken.action, '(draft) (no effect) ') THEN
     -- The body goes into the draft as a string. Otherwise a body that is the JSON value null and a
     -- missing body (SQL NULL) would look the same.
@@ -5960,6 +6087,7 @@ AS $$
 DECLARE
   holder record;
   state text;
+  is_comparable boolean;
   is_locked boolean;
 BEGIN
   verdict := 'running';
@@ -5975,15 +6103,19 @@ BEGIN
     RETURN; -- the attempt has ended just now, or the row is not that of an attempt
   END IF;
   first_status := holder.response_body ->> 'first_status';
-  EXECUTE format('SELECT %s.idempotency_state_of_attempt($1, $2, $3, $4)',
+  EXECUTE format($query$
+    SELECT %1$s.idempotency_state_of_attempt($1, $2, $3, $4),
+      %1$s.idempotency_is_comparable($5, $6)$query$,
     (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-  INTO state
+  INTO state, is_comparable
   USING holder.response_status::integer, holder.response_body, holder.created_at,
-    clock_timestamp() - make_interval(secs => takeover_seconds);
+    clock_timestamp() - make_interval(secs => takeover_seconds),
+    holder.request_sha256::bytea, fingerprint;
 
   IF holder.response_status = 101 THEN
     verdict := CASE
       WHEN state = 'running' THEN 'running'
+      WHEN NOT is_comparable THEN 'other_secret'
       WHEN holder.request_sha256 <> fingerprint THEN 'reuse'
       WHEN state = 'finished' THEN 'response_not_kept'
       ELSE 'outcome_unknown'
@@ -6548,12 +6680,14 @@ DECLARE
   most_redirects constant integer := 20; -- as many as a browser follows
   labels constant text := '^([(]header[)] )';
   reached uuid := id;
+  home regnamespace;
   redirect record;
+  is_comparable boolean;
 BEGIN
   action := regexp_replace(action, labels, '');
   FOR hop IN 1..most_redirects LOOP
     EXECUTE format($query$
-      SELECT regexp_replace(action, $4, '') AS action,
+      SELECT regexp_replace(action, $4, '') AS action, request_sha256::bytea AS fingerprint,
         substring(response_body #>> '{headers,Location}' FROM '^(?:[a-z]+://[^/?]*)?([^?]*)[?]')
           AS path_before_query
       FROM %s
@@ -6565,14 +6699,17 @@ BEGIN
     INTO redirect
     USING principal, reached, fingerprint, labels;
     EXIT WHEN redirect.action IS NULL;
+    -- Under another secret, the request may be a retry of the one that got the redirect.
+    home := (SELECT relnamespace FROM pg_class WHERE oid = keys);
+    EXECUTE format('SELECT %s.idempotency_is_comparable($1, $2)', home)
+    INTO is_comparable
+    USING redirect.fingerprint, fingerprint;
+    EXIT WHEN NOT is_comparable;
     -- A changed request to the old route is a reuse, and would repeat the redirect's write. We know
     -- a route only by its action, so the same action passes only if the redirect changed the query.
     EXIT WHEN redirect.action = action
       AND (redirect.path_before_query IN ('', split_part(action, ' ', 2))) IS NOT TRUE;
-    EXECUTE format('SELECT %s.idempotency_key_in_chain($1, 1)',
-      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-    INTO reached
-    USING reached;
+    EXECUTE format('SELECT %s.idempotency_key_in_chain($1, 1)', home) INTO reached USING reached;
   END LOOP;
   RETURN nullif(reached, id);
 END

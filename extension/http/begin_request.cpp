@@ -113,8 +113,9 @@ PG_ENTRY(idempotency_begin_request, RECORDOID, UUIDOID, TEXTOID, TEXTOID, BYTEAO
                             : claim_request(table, request, correlation_id);
     if (claim.outcome == Outcome::started) {
         limit_idle_time();
+        return row_of(std::nullopt);
     }
-    return row_of(response_to(claim, location, correlation_id));
+    return row_of(unless_sealed(*response_to(claim, location, correlation_id), correlation_id));
 }
 
 PG_ENTRY(idempotency_find_request, RECORDOID, UUIDOID, TEXTOID, BYTEAOID, TEXTOID, TEXTOID, TIMESTAMPTZOID) {
@@ -148,10 +149,15 @@ PG_ENTRY(idempotency_find_request, RECORDOID, UUIDOID, TEXTOID, BYTEAOID, TEXTOI
     if (!row->completed || row->expires_at <= at || (row->is_in_steps() && row->same_request)) {
         return row_of(std::nullopt);
     }
+    if (row->has_other_secret) {
+        return row_of(other_secret(correlation_id));
+    }
     const bool is_step = labels::could_be_step(*key, arguments.bytes(1, "key")) &&
                          labels::header_has_found_step(table.schema(), *principal_id, *key, std::nullopt);
-    return row_of(row->same_request && !is_step ? replay(row->response, arguments.bytes_or_empty(3), correlation_id)
-                                                : key_reuse(correlation_id));
+    if (!row->same_request || is_step) {
+        return row_of(key_reuse(correlation_id));
+    }
+    return row_of(unless_sealed(replay(row->response, arguments.bytes_or_empty(3), correlation_id), correlation_id));
 }
 
 PG_ENTRY(idempotency_end_request, RECORDOID, UUIDOID, TEXTOID, INT4OID, TEXTOID, BOOLOID, UUIDOID, TEXTOID) {

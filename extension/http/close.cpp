@@ -14,6 +14,7 @@
 #include "http/refusals.hpp"
 #include "http/write_after_rollback.hpp"
 #include "keys/complete.hpp"
+#include "keys/sealed.hpp"
 #include "pg/encoding.hpp"
 #include "pg/subtransaction.hpp"
 #include "sqlstates.hpp"
@@ -58,7 +59,8 @@ void add_body(HandlerResponse& given, const pg::Arguments& arguments) {
     if (!bytes || pg::bytes_of(*bytes).empty()) {
         return;
     }
-    const std::optional<Datum> text = pg::from_utf8(*bytes);
+    // The conversion would tell a sealed body from text too, but only by raising an error.
+    const std::optional<Datum> text = sealed::has_marker(pg::bytes_of(*bytes)) ? std::nullopt : pg::from_utf8(*bytes);
     given.body = text ? text : bytes;
     given.is_binary = !text;
 }
@@ -228,7 +230,9 @@ private:
         try {
             const Claim bound = pg::in_subtransaction(
                 [&] { return bind_after_redirects(KeyTable(function_), request, may_replace_draft); });
-            return response_to(bound, claim_.string("location").value_or(""), correlation_id);
+            const std::optional<HttpResponse> response =
+                response_to(bound, claim_.string("location").value_or(""), correlation_id);
+            return response && !claim_.boolean("sealed") ? unless_sealed(*response, correlation_id) : response;
         } catch (const pg::ServerError& error) {
             if (error.sqlstate() == ERRCODE_FOREIGN_KEY_VIOLATION) {
                 // The step may have deleted its own principal. For a step, this call always throws, with a clearer

@@ -90,7 +90,8 @@ using Headers = std::map<std::string, std::string, std::less<>>;
                             std::string_view ours);
 
 /// Converts a response for which is_plain() is false to the form in which it is stored: the status is negated, and the
-/// body is {"headers": {...}, "body": "..."}. A binary body is in the member "base64" instead.
+/// body is {"headers": {...}, "body": "..."}. A binary body is in the member "base64" instead. The header
+/// Authorization is left out.
 [[nodiscard]] Response whole_response(const Response& response, const std::string& headers,
                                       const std::optional<Datum>& body, bool is_binary);
 

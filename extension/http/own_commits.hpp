@@ -22,6 +22,7 @@ struct AttemptCheck {
         running,            ///< the attempt is still running, or the row is not that of an attempt
         free,               ///< the attempt committed nothing and its row is now deleted, so claim the key again
         reuse,              ///< the attempt has written and is over, and its request had another fingerprint
+        other_secret,       ///< the attempt has written and is over, and its fingerprint is under another secret
         response_not_kept,  ///< the attempt has written, and its response could not be stored
         outcome_unknown,    ///< the attempt has written, and then failed or did not end within takeover_after
     };

@@ -39,6 +39,13 @@ namespace idempotency {
 [[nodiscard]] HttpResponse outcome_unknown(std::optional<int> first_status, std::string_view correlation_id);
 [[nodiscard]] HttpResponse response_not_kept(std::optional<int> first_status, std::string_view correlation_id);
 
+/// The 409 outcome_unknown for a key whose fingerprint or response is under a secret that the caller lacks. A 422 would
+/// make the client take a new key, although its request may have been the first one.
+[[nodiscard]] HttpResponse other_secret(std::string_view correlation_id);
+
+/// Replaces a sealed response with other_secret(), for a caller that would send the sealed bytes to its client.
+[[nodiscard]] HttpResponse unless_sealed(HttpResponse response, std::string_view correlation_id);
+
 /// The replay or the refusal for the outcome of a claim.
 /// @return nothing if the claim has succeeded, so that the handler has to run
 [[nodiscard]] std::optional<HttpResponse> response_to(const Claim& claim, std::string_view location,

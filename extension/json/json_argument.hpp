@@ -33,7 +33,7 @@ public:
 
     /// @param argument the name of the SQL argument, for error messages
     /// @param object jsonb, or nothing for NULL
-    /// @param known the names and types of the allowed members, at most 20
+    /// @param known the names and types of the allowed members, at most 24
     Members(const char* argument, std::optional<Datum> object, std::span<const Known> known,
             Unknown unknown = Unknown::refused);
 
@@ -60,7 +60,7 @@ private:
     std::string argument_;
     std::span<const Known> known_;
     Jsonb* document_;
-    std::array<std::optional<JsonbValue>, 20> values_;  ///< in the order of known_
+    std::array<std::optional<JsonbValue>, 24> values_;  ///< in the order of known_
 };
 
 [[nodiscard]] inline std::string_view string_of(const JsonbValue& value) noexcept {

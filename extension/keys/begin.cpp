@@ -60,6 +60,9 @@ Claim outcome_of(const StoredKey& row) {
     if (!row.completed) {
         return {Outcome::in_progress, {}, std::nullopt, row.created_at};
     }
+    if (row.has_other_secret) {
+        return {Outcome::other_secret, {}, std::nullopt};
+    }
     return row.same_request ? Claim{Outcome::replay, row.response, row.expires_at, row.created_at}
                             : Claim{Outcome::reuse, {}, std::nullopt};
 }
@@ -182,6 +185,11 @@ Datum row_of(const Claim& claim) {
     if (claim.outcome == Outcome::too_new) {
         pg::fail(sqlstates::key_out_of_time, "the time in the key is too far ahead",
                  "It is more than one ttl after the time of the server.", "Correct the clock of the client.");
+    }
+    if (claim.outcome == Outcome::other_secret) {
+        pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the key is stored under another secret",
+                 "A library has keyed its fingerprint, so this request cannot be compared with the first one.",
+                 "Send the request through a library that has the same secret.");
     }
     const auto& [status, body, resource_id] = claim.response;
     return pg::row_datum(

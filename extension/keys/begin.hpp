@@ -8,12 +8,13 @@
 namespace idempotency {
 
 enum class Outcome {
-    started,      ///< run the operation, then complete the key
-    replay,       ///< the response is stored
-    reuse,        ///< the key belongs to another request
-    in_progress,  ///< the key was started and not completed
-    too_old,      ///< the key is unknown, and may have been forgotten
-    too_new,      ///< the key is unknown, and its time is too far ahead
+    started,       ///< run the operation, then complete the key
+    replay,        ///< the response is stored
+    reuse,         ///< the key belongs to another request
+    in_progress,   ///< the key was started and not completed
+    too_old,       ///< the key is unknown, and may have been forgotten
+    too_new,       ///< the key is unknown, and its time is too far ahead
+    other_secret,  ///< the key is completed, and its fingerprint cannot be compared with that of the request
 };
 
 /// The result of idempotency_begin.
@@ -52,7 +53,7 @@ struct Claim {
                                         int ttl_index);
 
 /// The row that idempotency_begin returns.
-/// @throws pg::ServerError IK006 for too_old and too_new
+/// @throws pg::ServerError IK006 for too_old and too_new, 55000 for other_secret
 [[nodiscard]] Datum row_of(const Claim& claim);
 
 /// Sets idle_in_transaction_session_timeout for this transaction, unless it is set already. A handler can wait for a

@@ -52,6 +52,7 @@ struct StoredKey {
     Response response;          ///< set only if the row is completed
     TimestampTz created_at = 0;
     TimestampTz expires_at = 0;
+    bool has_other_secret = false;  ///< whether its fingerprint cannot be compared with that of the request
 
     [[nodiscard]] bool is_in_steps() const noexcept { return completed && response.status == STATUS_IN_STEPS; }
 };

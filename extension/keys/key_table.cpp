@@ -6,6 +6,7 @@
 #include <memory>
 #include <utility>
 
+#include "keys/sealed.hpp"
 #include "keys/table_additions.hpp"
 #include "keys/version_check.hpp"
 #include "pg/arguments.hpp"
@@ -114,6 +115,13 @@ bool is_true(int column) { return DatumGetBool(pg::column(column).value_or(BoolG
 
 TimestampTz time_in(int column) {
     return DatumGetTimestampTz(pg::column(column).value_or(TimestampTzGetDatum(DT_NOEND)));
+}
+
+/// A column of the type text or bytea. The result is valid until the next statement.
+std::string_view bytes_in(int column) {
+    const std::optional<Datum> value = pg::column(column);
+    return value ? pg::bytes_of(pg::call([&] { return PointerGetDatum(PG_DETOAST_DATUM_PACKED(*value)); }))
+                 : std::string_view();
 }
 
 /// The table, if the caller may read the place of a row. Privileges for columns are enough for everything else.
@@ -316,7 +324,7 @@ std::optional<StoredKey> KeyTable::find(const Uuid& principal_id, const Uuid& ke
         "SELECT state::pg_catalog.text OPERATOR(pg_catalog.=) 'completed',"
         " $3 IS NULL OR request_sha256::pg_catalog.bytea OPERATOR(pg_catalog.=) $3,"
         " response_status::pg_catalog.int2, response_body::pg_catalog.jsonb, resource_id::pg_catalog.uuid,"
-        " created_at::pg_catalog.timestamptz, expires_at::pg_catalog.timestamptz"
+        " created_at::pg_catalog.timestamptz, expires_at::pg_catalog.timestamptz, request_sha256::pg_catalog.bytea"
         " FROM %s.idempotency_keys"
         " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2");
     if (search(statement, {principal_id, key, {BYTEAOID, request_sha256}}, sees) == 0) {
@@ -325,11 +333,24 @@ std::optional<StoredKey> KeyTable::find(const Uuid& principal_id, const Uuid& ke
     const std::int16_t status = DatumGetInt16(pg::column(3).value_or(Int16GetDatum(0)));
     StoredKey found{is_true(1), is_true(2), false, {}, time_in(6), time_in(7)};
     found.is_attempt = !found.completed && (status == STATUS_UNMARKED || status == STATUS_MARKED);
+    if (request_sha256 && !found.same_request) {
+        found.has_other_secret = sealed::label_of(bytes_in(8)) != sealed::label_of(pg::bytes_of(*request_sha256));
+    }
     if (found.completed) {
         const std::optional<Datum> resource_id = pg::column(5);
         found.response = {status, body_in(4), resource_id ? std::optional(pg::uuid_of(*resource_id)) : std::nullopt};
     }
     return found;
+}
+
+std::optional<std::string> KeyTable::fingerprint_of(const Uuid& principal_id, const Uuid& key) const {
+    static pg::Statement statement(
+        "SELECT pg_catalog.encode(request_sha256::pg_catalog.bytea, 'hex') FROM %s.idempotency_keys"
+        " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2");
+    if (search(statement, {principal_id, key}) == 0) {
+        return std::nullopt;
+    }
+    return std::string(bytes_in(1));
 }
 
 bool KeyTable::has_expired(const StoredKey& row, const Request& request) const {

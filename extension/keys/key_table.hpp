@@ -66,6 +66,9 @@ public:
                                                 std::optional<Datum> request_sha256,
                                                 pg::Sees sees = pg::Sees::now) const;
 
+    /// The stored fingerprint of a key in hexadecimal, or nothing if the key has no row.
+    [[nodiscard]] std::optional<std::string> fingerprint_of(const Uuid& principal_id, const Uuid& key) const;
+
     /// Whether the row was there when the calling statement began, and has expired by then. A row that appeared later belongs to a request that
     /// ran at the same time: running this one too would be a second effect, however short the ttl.
     [[nodiscard]] bool has_expired(const StoredKey& row, const Request& request) const;

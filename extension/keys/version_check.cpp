@@ -70,6 +70,13 @@ std::optional<std::string> unsupported_version() {
     return version;
 }
 
+[[noreturn]] void ask_for_update(const char* schema, const std::string& detail) {
+    const std::string quoted_schema = pg::call([&] { return quote_identifier(schema); });
+    pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the extension pg_idempotency needs an update", detail,
+             "As a superuser, run: ALTER EXTENSION pg_idempotency UPDATE; SELECT " + quoted_schema +
+                 ".idempotency_install();");
+}
+
 }  // namespace
 
 Installation installation() {
@@ -90,14 +97,16 @@ void require_supported_version(const char* schema) {
         return;
     }
     if (const std::optional<std::string> version = unsupported_version()) {
-        const std::string quoted_schema = pg::call([&] { return quote_identifier(schema); });
-        pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the extension pg_idempotency needs an update",
-                 "This database has version " + *version + ", and the server's library needs " + oldest_supported +
-                     " or later.",
-                 "As a superuser, run: ALTER EXTENSION pg_idempotency UPDATE; SELECT " + quoted_schema +
-                     ".idempotency_install();");
+        ask_for_update(schema, "This database has version " + *version + ", and the server's library needs " +
+                                   oldest_supported + " or later.");
     }
     confirmed_at = changes;
+}
+
+void require_version_for_sealing(const char* schema) {
+    if (installation().major_version < 2) {
+        ask_for_update(schema, "The functions in this database do not know sealed keys.");
+    }
 }
 
 }  // namespace idempotency

@@ -20,4 +20,9 @@ struct Installation {
 /// @throws pg::ServerError 55000, with the statements that update the database
 void require_supported_version(const char* schema);
 
+/// Refuses a database whose functions compare the fingerprints of different secrets, and so would take a retry for a
+/// changed request, and let it replace a draft.
+/// @throws pg::ServerError as require_supported_version() does
+void require_version_for_sealing(const char* schema);
+
 }  // namespace idempotency

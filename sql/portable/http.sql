@@ -225,8 +225,8 @@ BEGIN
   END IF;
 
   SELECT * INTO status, headers, body
-  FROM @extschema@.idempotency_as_text(
-    @extschema@.idempotency_response(claim, location, correlation_id));
+  FROM @extschema@.idempotency_as_text(@extschema@.idempotency_unless_sealed(
+    @extschema@.idempotency_response(claim, location, correlation_id), correlation_id));
   IF claim.outcome IN ('waited', 'unknown_principal') THEN
     RAISE EXCEPTION USING
       ERRCODE = CASE claim.outcome WHEN 'waited' THEN 'IK001' ELSE '23503' END,
@@ -355,19 +355,25 @@ BEGIN
     FROM @extschema@.idempotency_problem('request_in_progress', correlation_id) AS p;
   ELSIF stored.state = 'completed' THEN
     claim := (
-      CASE WHEN stored.request_sha256 <> request_sha256 THEN 'reuse' ELSE 'replay' END,
+      CASE
+        WHEN NOT @extschema@.idempotency_is_comparable(stored.request_sha256::bytea, request_sha256)
+        THEN 'other_secret'
+        WHEN stored.request_sha256 <> request_sha256 THEN 'reuse'
+        ELSE 'replay'
+      END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
     IF claim.outcome = 'replay' AND claim.response_status = @STATUS_IN_STEPS@ THEN
       RETURN; -- the request has committed a step, but has no response yet
-    ELSIF @extschema@.idempotency_could_be_step(id, key)
+    ELSIF claim.outcome = 'replay'
+      AND @extschema@.idempotency_could_be_step(id, key)
       AND @extschema@.idempotency_is_of_other_kind(
         '@extschema@.idempotency_keys'::regclass, principal_id, id, NULL, false)
     THEN
       claim.outcome := 'reuse';
     END IF;
     SELECT * INTO status, headers, body
-    FROM @extschema@.idempotency_as_text(
-      @extschema@.idempotency_response(claim, location, correlation_id));
+    FROM @extschema@.idempotency_as_text(@extschema@.idempotency_unless_sealed(
+      @extschema@.idempotency_response(claim, location, correlation_id), correlation_id));
   END IF;
 END
 $$;

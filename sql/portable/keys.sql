@@ -65,8 +65,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_time_in(uuid) IS
 -- A row in progress has the status 0. Nobody can commit it, so a transaction that sees one has started that key itself. sql/statuses.h has the other
 -- statuses of a row without a response. With an attempt, the new row is unmarked at once.
 --
--- Besides the outcomes of idempotency_begin there are too_old and too_new, by the time in dated_key. For HTTP there are waited and unknown_principal, in
--- place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
+-- Besides the outcomes of idempotency_begin there are other_secret, and too_old and too_new, by the time in dated_key. For HTTP there are waited and
+-- unknown_principal, in place of errors. PL/pgSQL prepares each expression again in each transaction, so a new key passes few of them.
 --
 -- Here and in the other functions that search the table, sequential scans are off. The session keeps its plans until the next ANALYZE, and a plan from
 -- a time when the table was small would scan it. JIT is off because a scan in a trigger of the owner then looks expensive.
@@ -233,7 +233,12 @@ BEGIN
       DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND timestamptz_le(k.expires_at, called_at);
       CONTINUE;
     END IF;
-    result.outcome := CASE WHEN stored.state <> 'completed' THEN 'in_progress' WHEN stored.request_sha256 <> sha256 THEN 'reuse' ELSE 'replay' END;
+    result.outcome := CASE
+      WHEN stored.state <> 'completed' THEN 'in_progress'
+      WHEN stored.request_sha256 = sha256 THEN 'replay'
+      WHEN @extschema@.idempotency_is_comparable(stored.request_sha256::bytea, sha256) THEN 'reuse'
+      ELSE 'other_secret'
+    END;
     IF result.outcome <> 'replay' THEN
       result.created_at := stored.created_at;
       RETURN result;
@@ -252,7 +257,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_claim(
   uuid, uuid, text, bytea, interval, timestamptz, boolean, uuid, uuid) IS
 'Internal: claims a key, or says why the request cannot have it.';
 
-CREATE FUNCTION @extschema@.idempotency_require_in_time(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
+CREATE FUNCTION @extschema@.idempotency_require_answer(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
   IF outcome = 'too_old' THEN
     RAISE SQLSTATE 'IK006' USING MESSAGE = 'the key is too old', DETAIL = 'It is unknown and older than its ttl, so its first request may have been forgotten.',
@@ -260,12 +265,18 @@ BEGIN
   ELSIF outcome = 'too_new' THEN
     RAISE SQLSTATE 'IK006' USING MESSAGE = 'the time in the key is too far ahead', DETAIL = 'It is more than one ttl after the time of the server.',
       HINT = 'Correct the clock of the client.';
+  ELSIF outcome = 'other_secret' THEN
+    RAISE object_not_in_prerequisite_state USING
+      MESSAGE = 'the key is stored under another secret',
+      DETAIL = 'A library has keyed its fingerprint, '
+        'so this request cannot be compared with the first one.',
+      HINT = 'Send the request through a library that has the same secret.';
   END IF;
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_require_in_time(text) IS
-'Internal: raises IK006 if a claim has found its key too old or too new.';
+COMMENT ON FUNCTION @extschema@.idempotency_require_answer(text) IS
+'Internal: raises the error for an outcome of a claim that idempotency_begin cannot return.';
 
 CREATE FUNCTION @extschema@.idempotency_begin(principal_id uuid, key uuid, action text, request_sha256 bytea, ttl interval DEFAULT NULL, at timestamptz DEFAULT NULL)
 RETURNS @extschema@.idempotency_begin_result LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -276,7 +287,7 @@ BEGIN
   IF claim.outcome = 'started' THEN
     ignored := @extschema@.idempotency_watch_client() || @extschema@.idempotency_limit_idle_time();
   ELSE
-    PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
+    PERFORM @extschema@.idempotency_require_answer(claim.outcome);
   END IF;
   RETURN (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
 END
@@ -399,7 +410,7 @@ BEGIN
       HINT = 'Call idempotency_complete for it.';
   END IF;
   claim := @extschema@.idempotency_claim(principal_id, key, action, request_sha256, ttl, at, false, key);
-  PERFORM @extschema@.idempotency_require_in_time(claim.outcome);
+  PERFORM @extschema@.idempotency_require_answer(claim.outcome);
   result := (claim.outcome, claim.response_status, claim.response_body, claim.resource_id, claim.expires_at);
   IF result.outcome = 'started' THEN
     PERFORM @extschema@.idempotency_complete(principal_id, key, response_status, response_body, resource_id);

@@ -73,6 +73,13 @@ BEGIN
       title := 'Conflict';
       detail := 'The first request with this Idempotency-Key has changed data, and did not finish. '
         'Check its result before you send a new key.';
+    WHEN 'other_secret' THEN
+      status := 409;
+      title := 'Conflict';
+      detail := 'This server cannot read the first request with this Idempotency-Key. '
+        'Check its result before you send a new key.';
+      reason := code;
+      code := 'outcome_unknown';
     WHEN 'response_not_kept' THEN
       status := 409;
       title := 'Conflict';
@@ -227,6 +234,7 @@ BEGIN
     @extschema@.idempotency_problem(CASE claim.outcome
       WHEN 'replay' THEN 'conflict'
       WHEN 'reuse' THEN 'idempotency_key_reuse'
+      WHEN 'other_secret' THEN 'other_secret'
       WHEN 'too_old' THEN 'idempotency_key_expired'
       WHEN 'too_new' THEN 'clock_ahead'
       WHEN 'unknown_principal' THEN 'unknown_principal'
@@ -238,3 +246,20 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_response(
   @extschema@.idempotency_claim_result, text, text) IS
 'Internal: the response to a request whose key was not started.';
+
+CREATE FUNCTION @extschema@.idempotency_unless_sealed(
+  response @extschema@.idempotency_http_response, correlation_id text)
+RETURNS @extschema@.idempotency_http_response
+LANGUAGE plpgsql
+AS $$
+BEGIN
+  IF @extschema@.idempotency_has_marker(response.binary_body) THEN
+    RETURN @extschema@.idempotency_problem('other_secret', correlation_id);
+  END IF;
+  RETURN response;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unless_sealed(
+  @extschema@.idempotency_http_response, text) IS
+'Internal: replaces a sealed response with a refusal, for a caller that cannot unseal it.';

@@ -65,7 +65,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_of_other_kind(regclass, uuid, uui
 -- Deletes the draft with this key so that a changed form can claim the key, and returns the deleted
 -- row as JSON in draft, so that it can be restored. A draft without an effect is not returned,
 -- because the next request is more likely to be repeated than the one that it has corrected. Nor is
--- one that has the same fingerprint, or that a concurrent request has deleted first.
+-- one that has the same fingerprint, or that a concurrent request has deleted first. A draft under
+-- another secret may be this very request, so it does not count as a draft.
 CREATE FUNCTION @extschema@.idempotency_take_draft(
   keys regclass, principal uuid, id uuid, fingerprint bytea, OUT was_draft boolean, OUT draft text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -73,22 +74,30 @@ SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
   is_draft text := $sql$principal_id = $1 AND key = $2 AND starts_with(action, '(draft) ')$sql$;
+  stored bytea;
   taken record;
 BEGIN
-  EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE %s)', keys, is_draft)
-  INTO was_draft
+  EXECUTE format('SELECT request_sha256 FROM %s WHERE %s', keys, is_draft)
+  INTO stored
   USING principal, id;
-  IF NOT was_draft THEN
+  was_draft := stored IS NOT NULL;
+  IF was_draft THEN
+    EXECUTE format('SELECT %s.idempotency_is_comparable($1, $2)',
+      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
+    INTO was_draft
+    USING stored, fingerprint;
+  END IF;
+  IF NOT was_draft OR stored = fingerprint THEN
     RETURN;
   END IF;
 
   EXECUTE format($query$
     DELETE FROM %s
-    WHERE %s AND request_sha256 <> $3
+    WHERE %s AND request_sha256 = $3
     RETURNING action, request_sha256, response_status, response_body, resource_id, created_at,
       expires_at$query$, keys, is_draft)
   INTO taken
-  USING principal, id, fingerprint;
+  USING principal, id, stored;
   IF NOT starts_with(taken.action, '(draft) (no effect) ') THEN
     -- The body goes into the draft as a string. Otherwise a body that is the JSON value null and a
     -- missing body (SQL NULL) would look the same.

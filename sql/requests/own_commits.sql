@@ -30,6 +30,7 @@ AS $$
 DECLARE
   holder record;
   state text;
+  is_comparable boolean;
   is_locked boolean;
 BEGIN
   verdict := 'running';
@@ -45,15 +46,19 @@ BEGIN
     RETURN; -- the attempt has ended just now, or the row is not that of an attempt
   END IF;
   first_status := holder.response_body ->> 'first_status';
-  EXECUTE format('SELECT %s.idempotency_state_of_attempt($1, $2, $3, $4)',
+  EXECUTE format($query$
+    SELECT %1$s.idempotency_state_of_attempt($1, $2, $3, $4),
+      %1$s.idempotency_is_comparable($5, $6)$query$,
     (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-  INTO state
+  INTO state, is_comparable
   USING holder.response_status::integer, holder.response_body, holder.created_at,
-    clock_timestamp() - make_interval(secs => takeover_seconds);
+    clock_timestamp() - make_interval(secs => takeover_seconds),
+    holder.request_sha256::bytea, fingerprint;
 
   IF holder.response_status = @STATUS_MARKED@ THEN
     verdict := CASE
       WHEN state = 'running' THEN 'running'
+      WHEN NOT is_comparable THEN 'other_secret'
       WHEN holder.request_sha256 <> fingerprint THEN 'reuse'
       WHEN state = 'finished' THEN 'response_not_kept'
       ELSE 'outcome_unknown'

@@ -30,12 +30,14 @@ DECLARE
   most_redirects constant integer := 20; -- as many as a browser follows
   labels constant text := '^([(]header[)] )';
   reached uuid := id;
+  home regnamespace;
   redirect record;
+  is_comparable boolean;
 BEGIN
   action := regexp_replace(action, labels, '');
   FOR hop IN 1..most_redirects LOOP
     EXECUTE format($query$
-      SELECT regexp_replace(action, $4, '') AS action,
+      SELECT regexp_replace(action, $4, '') AS action, request_sha256::bytea AS fingerprint,
         substring(response_body #>> '{headers,Location}' FROM '^(?:[a-z]+://[^/?]*)?([^?]*)[?]')
           AS path_before_query
       FROM %s
@@ -47,14 +49,17 @@ BEGIN
     INTO redirect
     USING principal, reached, fingerprint, labels;
     EXIT WHEN redirect.action IS NULL;
+    -- Under another secret, the request may be a retry of the one that got the redirect.
+    home := (SELECT relnamespace FROM pg_class WHERE oid = keys);
+    EXECUTE format('SELECT %s.idempotency_is_comparable($1, $2)', home)
+    INTO is_comparable
+    USING redirect.fingerprint, fingerprint;
+    EXIT WHEN NOT is_comparable;
     -- A changed request to the old route is a reuse, and would repeat the redirect's write. We know
     -- a route only by its action, so the same action passes only if the redirect changed the query.
     EXIT WHEN redirect.action = action
       AND (redirect.path_before_query IN ('', split_part(action, ' ', 2))) IS NOT TRUE;
-    EXECUTE format('SELECT %s.idempotency_key_in_chain($1, 1)',
-      (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-    INTO reached
-    USING reached;
+    EXECUTE format('SELECT %s.idempotency_key_in_chain($1, 1)', home) INTO reached USING reached;
   END LOOP;
   RETURN nullif(reached, id);
 END
