@@ -17,7 +17,7 @@ import urllib.parse
 from pathlib import Path
 
 import psycopg
-from not_offered import rules_left_out
+from not_offered import lacks, rules_left_out
 from rules import FEATURES, FEATURES_ON_REQUEST, RULES
 from trial import Connection, Failure, Target, Trial
 
@@ -63,6 +63,8 @@ PARTS = {
     "required_key": Layer.FRAMEWORK,
     "native": Layer.FRAMEWORK,
     "body_limits": Layer.FRAMEWORK,
+    "sealing": Layer.FRAMEWORK,
+    "rotation": Layer.DATABASE,
     "failover": Layer.DATABASE,
     "slow_server": Layer.DATABASE,
 }
@@ -208,6 +210,16 @@ def not_offered_by(arguments: argparse.Namespace) -> dict[str, str]:
     }
 
 
+def secrets_of_service(arguments: argparse.Namespace) -> list[str]:
+    """Returns none if the service stores plain rows."""
+    if "sealing" in arguments.without or lacks(arguments.service or [], "sealing"):
+        return []
+    secrets = [secret.strip() for secret in os.environ.get("IDEMPOTENCY_SECRET", "").split(",")]
+    if len(secrets) != 2:
+        raise ValueError("set IDEMPOTENCY_SECRET to two secrets, here and for the service")
+    return secrets
+
+
 def main() -> int:
     for part in PARTS:
         importlib.import_module(f"rules.{part}")
@@ -247,10 +259,13 @@ def main() -> int:
         target = Target(
             urls, connect(conninfo), connect(conninfo), arguments.timeout, arguments.log
         )
+        target.secrets = secrets_of_service(arguments)
     except (OSError, http.client.InvalidURL) as error:
         parser.error(f"cannot connect to the service: {error}")
     except (psycopg.Error, Failure) as error:
         parser.error(f"cannot use the database: {error}")
+    except ValueError as error:
+        parser.error(str(error))
     target.rival.autocommit = False
     target.proxy_port = arguments.failover
 

@@ -28,6 +28,11 @@ def read(path: Path) -> dict[str, dict[str, str]]:
     return services
 
 
+def lacks(services: Collection[str], feature: str) -> bool:
+    """Says whether one of these services lacks the feature. Load the rules first."""
+    return any(feature in read(LIST)[service] for service in services)
+
+
 def rules_left_out(services: Collection[str]) -> dict[str, str]:
     """Returns each rule that one of these services lacks, with the reason. Load the rules first."""
     listed = read(LIST)

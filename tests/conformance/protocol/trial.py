@@ -7,7 +7,7 @@ import secrets
 import time
 import urllib.parse
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -42,6 +42,7 @@ class Target:
     timeout: float
     log: Path | None = None
     proxy_port: int | None = None
+    secrets: Sequence[str] = ()  # those of the service, or none if it stores plain rows
     is_behind_proxy: bool = False  # once a test has seen that
 
 
@@ -80,6 +81,7 @@ class Trial:
         self.user = str(uuid.uuid4())
         self.key = new_key()
         self.rival = target.rival
+        self.secrets = target.secrets
         self.processes = len(target.urls)
         self.remark = ""  # a measurement, which is printed with the result
         self._target = target

@@ -12,8 +12,8 @@ RouteTest = Callable[[Trial, str], None]
 # A library can lack these. README.md says what each one means.
 FEATURES = """catch causes command_tags correlation_id create_principal deadlines derived_keys
     failover form_keys guests hooks ignored_fields location log one_transaction optional_key proxy
-    queries required_key second_attempt secrets sessions slow_server steps tenant transactions ttl
-    uploads watching""".split()
+    queries required_key sealing second_attempt secrets sessions slow_server steps tenant
+    transactions ttl uploads watching""".split()
 # These are tested only for a service that asks for them.
 FEATURES_ON_REQUEST = """added_ignored_fields body_limits bookkeeping early_connection
     early_transaction empty_keys empty_users events existing_handler grants idle_timeout key_format

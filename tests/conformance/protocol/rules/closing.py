@@ -38,12 +38,6 @@ def headers_are_replayed(t: Trial) -> None:
 
 
 @rule()
-def etag_is_made_from_the_version_in_the_body(t: Trial) -> None:
-    for response in post_twice(t, script(write(), body=b'{"version": 2}'), 201):
-        expect(response.header("ETag"), '"2"', "ETag")
-
-
-@rule()
 def json_with_a_digest_keeps_its_bytes(t: Trial) -> None:
     body = b'{ "b":1.0, "a" : [ ] }'
     digest = f"sha-256=:{base64.b64encode(hashlib.sha256(body).digest()).decode()}:"

@@ -4,6 +4,7 @@ import hashlib
 import json
 import uuid
 
+import peer
 from client import Call, Response
 from proxy import FORBIDDEN
 from rules import rule
@@ -59,11 +60,14 @@ def id_of_a_guest_is_in_no_row(t: Trial) -> None:
 def key_of_a_guest_is_stored_under_the_hash_of_the_id(t: Trial) -> None:
     """Another library has to find it there."""
     guest = new_guest()
-    first = post_as(t, guest)
-    request = t.members("plain") | {"user": hash_of(guest), "guest": True}
-    query = "SELECT next, body FROM idempotency_open(%s)"
+    expect_fresh(post_as(t, guest))
+    owner = t.value("SELECT idempotency_key('guests')::text") + hash_of(guest)
+    fingerprint = peer.as_stored(peer.secret_of_service(t), owner, peer.hash_of(t, "/plain"))
+    request = t.members("plain") | {"user": hash_of(guest), "guest": True, "sealed": True}
+    request["fingerprint"] = fingerprint.hex()
+    query = "SELECT next, status FROM idempotency_open(%s)"
     reply = t.rival.execute(query, [json.dumps(request)]).fetchone()
-    expect(reply, ("send", first.body), "next and body in the other process")
+    expect(reply, ("send", 201), "next and status in the other process")
 
 
 @rule("guests")

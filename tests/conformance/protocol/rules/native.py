@@ -8,6 +8,7 @@ from client import Call, Response
 from proxy import LOSE_REPLY
 from rules import RouteTest, rule
 from rules.requests import expect_reuse, upload
+from rules.sealing import stored_contents
 from script import ALWAYS, KILL_AT_COMMIT, KILL_SESSION, WAIT_AT_GATE, failure, in_attempts, notice
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -108,7 +109,7 @@ def native_header_that_earlier_middleware_adds_afterwards_is_not_stored(
         response = send(t, f"{mode}json", headers=[("Token", token)])
         expect(response.header("Token"), token, "Token")
     expect(response.is_replay, True, "replay")
-    expect(t.stored("strpos(response_body::text, 'token of')"), 0, "place of a token in the table")
+    expect("token" in dict(stored_contents(t, t.user).headers), False, "the header is stored")
 
 
 @rule("native")

@@ -3,6 +3,7 @@
 import hashlib
 
 from client import Response
+from peer import Peer, as_stored, hash_of, secret_of_service
 from proxy import FORBID, FORBIDDEN
 from rules import rule, rule_for_both
 from script import HTML, ORDER, notice, script, sql, write
@@ -37,20 +38,12 @@ def expect_reuse(response: Response) -> None:
     expect_problem(response, 422, "idempotency_key_reuse")
 
 
-def hash_of(t: Trial, route: str, covered_body: str) -> bytes:
-    return hashlib.sha256(f"POST\n{t.path(route)}\n{covered_body}".encode()).digest()
-
-
-def store_fingerprint(t: Trial, digest: bytes) -> None:
-    update = "UPDATE idempotency_keys SET request_sha256 = %s WHERE key = %s RETURNING key"
-    t.value(update, digest, t.key)
-
-
 def expect_fingerprint(t: Trial, route: str, covered_body: str, query: bytes = b"") -> None:
     digest = hash_of(t, route, covered_body)
     if query:
         digest = hashlib.sha256(digest + query).digest()
-    expect(t.stored("encode(request_sha256, 'hex')"), digest.hex(), "stored fingerprint")
+    fingerprint = as_stored(secret_of_service(t), t.user, digest)
+    expect(t.stored("encode(request_sha256, 'hex')"), fingerprint.hex(), "stored fingerprint")
 
 
 @rule_for_both()
@@ -111,7 +104,7 @@ def ignored_field_does_not_count(t: Trial) -> None:
     expect_reuse(t.post(ORDER, "/ignore", body=b'{"sku": "B", "sent_at": 1}'))
 
 
-@rule_for_both("added_ignored_fields", "proxy", routes=IGNORING)
+@rule_for_both("added_ignored_fields", "proxy", "sealing", routes=IGNORING)
 def hash_of_ignored_fields_stays_out_of_the_database(t: Trial, route: str) -> None:
     t.expect_proxy(route)
     body = f'{{"sent_at":"{t.key}","sku":"A"}}'
@@ -125,24 +118,26 @@ def hash_of_ignored_fields_stays_out_of_the_database(t: Trial, route: str) -> No
 @rule_for_both("added_ignored_fields", routes=IGNORING)
 def key_from_before_the_ignored_fields_is_replayed(t: Trial, route: str) -> None:
     body = '{"sent_at":1,"sku":"A"}'
-    first = t.post(ORDER, route, body=body.encode())
-    store_fingerprint(t, hash_of(t, route, body))
-    expect_replay(t.post(ORDER, route, body=body.encode()), first)
-    expect_reuse(t.post(ORDER, route, body=b'{"sent_at":1,"sku":"B"}'))
-    t.expect_effects("order")
+    for secret in secret_of_service(t), None:
+        t.key = new_key()
+        Peer(t, route, secret, body).respond(b"[7]")
+        replay = t.post(ORDER, route, body=body.encode())
+        expect((replay.is_replay, replay.body), (True, b"[7]"), "replay")
+        expect_reuse(t.post(ORDER, route, body=b'{"sent_at":1,"sku":"B"}'))
+    t.expect_effects()
 
 
 @rule_for_both("added_ignored_fields", "form_keys", routes=IGNORING)
 def draft_from_before_the_ignored_fields_is_replayed(t: Trial, route: str) -> None:
-    def autosave() -> Response:
-        body = f"idempotency_key={t.key}&sent_at=1".encode()
-        headers = [("Sec-Fetch-Mode", "cors")]
-        return t.post(ORDER, route, body=body, content_type=FORM, key="", headers=headers)
-
-    first = autosave()
-    store_fingerprint(t, hash_of(t, route, "field 10:sent_at[0] 1:1\n"))
-    expect_replay(autosave(), first)
-    t.expect_effects("order")
+    for secret in secret_of_service(t), None:
+        t.key = new_key()
+        peer = Peer(t, route, secret, "field 10:sent_at[0] 1:1\n")
+        peer.respond(b"[7]", form_keys=[t.key], by_script=True)
+        form = f"idempotency_key={t.key}&sent_at=1".encode()
+        by_script = [("Sec-Fetch-Mode", "cors")]
+        replay = t.post(ORDER, route, body=form, content_type=FORM, key="", headers=by_script)
+        expect((replay.is_replay, replay.body), (True, b"[7]"), "replay")
+    t.expect_effects()
 
 
 @rule("proxy")
