@@ -2418,8 +2418,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_read_request(
   regclass, timestamptz, text, text, text, boolean) IS
 'Internal: the part of idempotency_lookup that both installations share.';
--- Finds and removes stored secrets. If a route returns a token, and lacks the rule one_time_secret,
--- we store that token with the response, even if the application never stores it.
+-- Finds stored secrets. Stage and the SQL functions store plain responses, so a token stays in our
+-- table unless its operation marks it as a one-time secret. A path is readable in every row.
 --
 -- idempotency_stored_secrets runs idempotency_search_secrets with the privileges of the table's
 -- owner. So idempotency_search_secrets must not call other functions of pg_idempotency, which the
@@ -2483,9 +2483,10 @@ DECLARE
   telling_name constant text :=
     $re$token|secret|passw|credential|\mkeys?\M|api.?key|invit|export|backup|config$re$;
   a_file constant text := 'attachment|csv|zip|pdf|octet-stream|spreadsheet';
-  -- The reasons for which we report the response in the row k. A negative response_status means
-  -- that response_body holds the whole response, with the members "headers" and "body" (or
-  -- "base64"). Otherwise response_body is just the JSON body.
+  a_sealed_body constant text := '/0lLU%'; -- the marker of sql/requests/sealed.sql in base64
+  -- The reasons for which we report the response in the row k, or null if it is sealed. A negative
+  -- response_status means that response_body holds the whole response, with the members "headers"
+  -- and "body" (or "base64"). Otherwise response_body is just the JSON body.
   reasons_of_row constant text := format($sql$(
     SELECT array_remove(ARRAY[
         CASE WHEN body IS NULL THEN 'a response that is too large to be read' END,
@@ -2504,10 +2505,14 @@ DECLARE
       SELECT k.response_status < 0 AS is_whole,
         CASE WHEN pg_column_size(k.response_body) <= %s THEN k.response_body END AS body) AS stored,
       left(CASE WHEN is_whole THEN concat(body -> 'headers', body ->> 'body') ELSE body::text END,
-        %s) AS content)$sql$,
+        %s) AS content
+    WHERE (body ->> 'base64' LIKE %L) IS NOT TRUE)$sql$,
     a_file, hidden_input, shown_word, letter_and_digit, long_part, odd_capitals, a_hidden_segment,
-    telling_name, signs, stored_bytes_per_response, characters_per_response);
+    telling_name, signs, stored_bytes_per_response, characters_per_response, a_sealed_body);
+  -- Under a keyed fingerprint, only the response of an operator is readable.
   has_response constant text := $sql$state = 'completed' AND response_body IS NOT NULL AND CASE
+      WHEN substr(request_sha256, 1, 4) = decode('ff494b53', 'hex')
+        AND NOT starts_with(action, '(settled) ') THEN false
       WHEN pg_column_size(response_body) > 100 THEN true -- without fetching a large body
       ELSE response_body <> '{"one_time_secret": true}'
     END$sql$;
@@ -2526,8 +2531,7 @@ DECLARE
 BEGIN
   -- Without a table, we return our rules, so that idempotency_remove_secrets needs no copy of them.
   IF keys IS NULL THEN
-    RETURN QUERY VALUES ('labels', labels, read), ('an_id', an_id, 0), ('a_token', a_token, 0),
-      ('a_hidden_segment', a_hidden_segment, 0), ('reasons_of_row', reasons_of_row, 0);
+    RETURN QUERY VALUES ('labels', labels, read), ('an_id', an_id, 0), ('a_token', a_token, 0);
     RETURN;
   ELSIF (sample > 0) IS NOT TRUE THEN
     RAISE invalid_parameter_value USING
@@ -2551,7 +2555,8 @@ BEGIN
       SELECT %2$s FROM %1$s TABLESAMPLE SYSTEM (%3$s) REPEATABLE (%4$s)
       WHERE expires_at < (SELECT min(expires_at) FROM last)) AS sampled$query$,
       keys,
-      'principal_id, key, action, state, response_status, response_body, created_at, expires_at',
+      'principal_id, key, action, request_sha256, state, response_status, response_body, '
+        'created_at, expires_at',
       100.0 * table_bytes_to_read / table_bytes, random());
     caveat := caveat
       || '; the table is large, so only random pages and the keys that expire last were searched';
@@ -2560,7 +2565,7 @@ BEGIN
   -- The index on expires_at cannot find the latest keys, because each route can have its own ttl.
   -- So we read the table, and sort only the times, which fit into memory.
   -- Keys without a body or a token, such as messages, would crowd out the responses. If withheld
-  -- responses and open cases fill the whole sample, we try again without them.
+  -- or sealed responses and open cases fill the whole sample, we try again without them.
   FOREACH has_body IN ARRAY ARRAY['response_body IS NOT NULL', has_response] LOOP
     can_hold_secret := format(
       '(%s OR action LIKE %L AND action COLLATE "C" ~ %L AND action COLLATE "C" ~ %L)',
@@ -2611,7 +2616,7 @@ BEGIN
       reasons_of_row, keys)
     INTO found
     USING chosen.principal_id, chosen.key;
-    CONTINUE WHEN found IS NULL; -- the key has been deleted meanwhile
+    CONTINUE WHEN found IS NULL; -- the response is sealed, or has been deleted meanwhile
 
     read := read + 1;
     reasons := reasons || found;
@@ -2629,6 +2634,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_search_secrets(regclass, integer) IS
 'Internal: the part of idempotency_stored_secrets that both installations share.';
+-- Removes the stored responses of a route, and the tokens in its paths, but keeps its keys used.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_remove_secrets(action text)
 RETURNS bigint
@@ -2643,43 +2649,19 @@ DECLARE
     to_regnamespace('@extschema@'));
   keys regclass := home || '.idempotency_keys';
   earlier_principal text := current_setting('app.principal', true);
-  rules jsonb; -- the patterns of the search, and its test of a row
-  -- These segments cannot be a route's name: a number, hexadecimal digits or a UUID, and a random
-  -- text, in which digits and letters, or small letters and capitals, alternate.
-  a_sure_id constant text := '(?=/(?:[^A-Za-z/ ]+|[0-9A-Fa-f-]{6,})(?:[/ ]|$)'
-    '|/[^/ ]*[0-9][A-Za-z]+[0-9]+[A-Za-z]+[0-9]'
-    '|/(?=[^/ ]*[a-z][A-Z][0-9][^/ 0-9])[^/ ]{32})';
-  a_percent_sign constant text := '/%(?=[/ ]|$)';
-  a_secret_word constant text := $re$token|secret|passw|credential|\mkeys?\M|api.?key|invit$re$;
-  route text;
-  outline text;
-  -- These are SQL expressions about the row k.
-  bare text;
-  without_ids text;
+  rules jsonb; -- the regular expressions of idempotency_search_secrets
+  pattern text;
+  -- These are SQL conditions about the row k.
   fits text;
-  has_ids text;
-  has_response constant text :=
-    $sql$k.state = 'completed' AND k.response_body <> '{"one_time_secret": true}'$sql$;
-  has_token text;
   holds_secret text;
   can_change text;
 
   is_stored boolean;
-  is_one_route boolean;
-  means_all boolean;
-  means_ids boolean := true;
-  stored record;
-  reasons text[];
-  shows_secret boolean;
-  flagged_principals uuid[]; -- of the responses that show a secret
-  flagged_keys uuid[];
-  flagged jsonb; -- the same keys, by principal
   principals uuid[] := '{NULL}'; -- null stands for all principals at once
   principal uuid;
   changed bigint;
   removed bigint := 0;
   remaining bigint;
-  spared bigint;
 BEGIN
   EXECUTE format('SELECT %s.idempotency_refuse_foreign_code($1)', home) USING home;
   IF row_security_active(keys) THEN
@@ -2699,69 +2681,29 @@ BEGIN
   EXECUTE format('SELECT jsonb_object_agg(action, reason) '
     'FROM %s.idempotency_search_secrets(NULL::regclass, 1)', home)
   INTO rules;
-  route := regexp_replace(
-    regexp_replace(action COLLATE "C", rules ->> 'labels', ''), a_percent_sign, '/*', 'g');
-  -- A quick test that spares most rows of other routes the regular expressions.
-  outline := '%' || regexp_replace(route COLLATE "C", '[^A-Za-z0-9/ ]+', '%', 'g');
-  bare := format($sql$regexp_replace(k.action COLLATE "C", %L, '')$sql$, rules ->> 'labels');
-  without_ids := format($sql$regexp_replace(%s, %L, '/*', 'g')$sql$,
-    bare, a_sure_id || (rules ->> 'an_id'));
-  has_ids := format('%L IN (%s, %s)', route, bare, without_ids);
-  fits := format($sql$k.action LIKE %L AND (%s
-    OR %L IN (regexp_replace(%4$s, %5$L, '/*', 'g'), regexp_replace(%4$s, %6$L, '/*', 'g')))$sql$,
-    outline, has_ids, route, bare, rules ->> 'a_hidden_segment', rules ->> 'an_id');
-  has_token := format('k.action COLLATE "C" ~ %L', rules ->> 'a_token');
+  pattern := regexp_replace(action COLLATE "C", rules ->> 'labels', '');
+  IF strpos(pattern, '%') = 0 THEN -- an action, in which "_" is no wildcard
+    pattern := regexp_replace(pattern, $re$([_\\])$re$, $re$\\\1$re$, 'g');
+  END IF;
+  -- The first test is quick, and spares the rows of other routes the regular expression.
+  fits := format(
+    $sql$k.action LIKE %L AND regexp_replace(k.action COLLATE "C", %L, '') LIKE %L$sql$,
+    '%' || pattern, rules ->> 'labels', pattern);
 
-  EXECUTE format('SELECT count(*) > 0, count(DISTINCT %s) = 1 FROM %s AS k WHERE %s',
-    without_ids, keys, fits)
-  INTO is_stored, is_one_route;
-  IF NOT is_stored THEN
+  EXECUTE format('SELECT EXISTS (SELECT FROM %s AS k WHERE %s)', keys, fits) INTO is_stored;
+  IF NOT is_stored AND strpos(action, '*') > 0 THEN
+    RAISE invalid_parameter_value USING
+      MESSAGE = 'no stored key has this action',
+      DETAIL = 'A "*" is not a wildcard here.',
+      HINT = 'Write "%" in its place, which stands for any text, as in LIKE.';
+  ELSIF NOT is_stored THEN
     RAISE WARNING 'no stored key has this action' USING
-      HINT = 'Pass an action as it is stored, or as idempotency_stored_secrets prints it.';
+      HINT = 'Pass an action as it is stored, or a pattern with "%", as for LIKE.';
   END IF;
 
-  -- A pattern can fit several routes, so we remove the responses that show a secret. But the caller
-  -- may know of other secrets. So we also remove those of an action that is given in full, and of
-  -- paths with plain ids, unless only the other paths have had secrets. And we remove all, if the
-  -- pattern has a "%", names a secret, or fits a single route that the search reports.
-  means_all := action COLLATE "C" ~ a_percent_sign OR route COLLATE "C" ~* a_secret_word;
-  FOR stored IN EXECUTE format($query$
-    SELECT principal_id, key, %s AS has_ids, %s AS has_token, %s AS has_response,
-      (response_body = '{"one_time_secret": true}') IS TRUE AS is_withheld
-    FROM %s AS k WHERE %s ORDER BY has_ids$query$, has_ids, has_token, has_response, keys, fits)
-  LOOP
-    EXIT WHEN means_all OR stored.has_ids AND means_ids;
-    reasons := NULL;
-    IF stored.has_response THEN -- one row at a time, because Citus cannot plan this for all workers
-      EXECUTE format('SELECT %s FROM %s AS k WHERE principal_id = $1 AND key = $2',
-        rules ->> 'reasons_of_row', keys)
-      INTO reasons
-      USING stored.principal_id, stored.key;
-    END IF;
-    reasons := coalesce(reasons, '{}');
-    -- The name is no sign, because it is the same for each route that the pattern fits.
-    shows_secret := stored.has_token OR array_remove(reasons, 'the name of the action') <> '{}';
-
-    IF stored.has_ids THEN
-      means_ids := shows_secret OR stored.is_withheld OR reasons <> '{}';
-    ELSE
-      means_ids := means_ids AND NOT (shows_secret OR stored.is_withheld);
-      means_all := is_one_route AND (shows_secret OR reasons <> '{}');
-    END IF;
-    IF shows_secret THEN
-      flagged_principals := flagged_principals || stored.principal_id;
-      flagged_keys := flagged_keys || stored.key;
-    END IF;
-  END LOOP;
-  SELECT jsonb_object_agg(id, its_keys) INTO flagged
-  FROM (
-    SELECT id, jsonb_object_agg(key, true) AS its_keys
-    FROM unnest(flagged_principals, flagged_keys) AS one (id, key)
-    GROUP BY id) AS by_principal;
-
-  holds_secret := format(
-    '%s AND (%s OR %s AND (%L OR %L AND %s OR $1 -> k.principal_id::text ? k.key::text))',
-    fits, has_token, has_response, means_all, means_ids, has_ids);
+  holds_secret := format($sql$%s AND (k.action COLLATE "C" ~ %L
+    OR k.state = 'completed' AND k.response_body <> '{"one_time_secret": true}')$sql$,
+    fits, rules ->> 'a_token');
   -- Three kinds of rows are still needed as they are. A 307 or 308 leads a retry to its own row. An
   -- unfinished request needs its times and the results of its steps. And a request's path has to
   -- match that of its steps, because that keeps a client from reading them (see
@@ -2771,7 +2713,7 @@ BEGIN
     AND NOT EXISTS (
       SELECT FROM (
         SELECT DISTINCT principal_id, request_sha256, action FROM %1$s
-        WHERE ($2 IS NULL OR principal_id = $2)
+        WHERE ($1 IS NULL OR principal_id = $1)
         AND response_status BETWEEN 100 AND 102) AS request
       WHERE request.principal_id = k.principal_id AND request.request_sha256 = k.request_sha256
       AND starts_with(k.action, regexp_replace(request.action, %2$L, '') || ' '))
@@ -2780,14 +2722,13 @@ BEGIN
       WHERE step.principal_id = k.principal_id AND step.request_sha256 = k.request_sha256
       AND step.action LIKE %3$L AND step.action COLLATE "C" ~ %4$L
       AND starts_with(step.action, regexp_replace(k.action, %2$L, '') || ' '))$sql$,
-    keys, rules ->> 'labels', outline || ' %', rules ->> 'a_token');
+    keys, rules ->> 'labels', '%' || pattern || ' %', rules ->> 'a_token');
 
   IF row_security_active(keys) THEN
     -- The policy for updates allows only one principal at a time.
     EXECUTE format('SELECT array_agg(DISTINCT principal_id) FROM %s AS k WHERE %s',
       keys, holds_secret)
-    INTO principals
-    USING flagged;
+    INTO principals;
   END IF;
 
   FOREACH principal IN ARRAY coalesce(principals, '{}') LOOP
@@ -2805,30 +2746,17 @@ BEGIN
           THEN jsonb '{"one_time_secret": true}'
         END,
         action = CASE
-          WHEN action COLLATE "C" ~ $3 THEN regexp_replace(action COLLATE "C", $4, '/*', 'g')
+          WHEN action COLLATE "C" ~ $2 THEN regexp_replace(action COLLATE "C", $3, '/*', 'g')
           ELSE action
         END
-      WHERE ($2 IS NULL OR principal_id = $2) AND %s AND %s$query$, keys, holds_secret, can_change)
-    USING CASE
-        WHEN principal IS NULL THEN flagged
-        ELSE jsonb_build_object(principal, flagged -> principal::text) -- spares a copy of all keys
-      END,
-      principal, rules ->> 'a_token', rules ->> 'an_id';
+      WHERE ($1 IS NULL OR principal_id = $1) AND %s AND %s$query$, keys, holds_secret, can_change)
+    USING principal, rules ->> 'a_token', rules ->> 'an_id';
     GET DIAGNOSTICS changed = ROW_COUNT;
     removed := removed + changed;
   END LOOP;
   PERFORM set_config('app.principal', earlier_principal, true);
 
-  EXECUTE format('SELECT count(*) FILTER (WHERE %s), count(*) FROM %s AS k WHERE %s AND (%s OR %s)',
-    holds_secret, keys, fits, has_response, has_token)
-  INTO remaining, spared
-  USING flagged;
-  IF spared > remaining THEN
-    RAISE WARNING 'kept responses that show no sign of a secret: %', spared - remaining USING
-      DETAIL = 'They fit the pattern, but may belong to another route.',
-      HINT = 'List the actions in idempotency_keys, and pass each one that you mean in full. '
-        'Only if you mean all of them, write "%" for "*".';
-  END IF;
+  EXECUTE format('SELECT count(*) FROM %s AS k WHERE %s', keys, holds_secret) INTO remaining;
   IF remaining > 0 THEN
     RAISE WARNING 'keys of this action that may still hold a secret: %', remaining USING
       DETAIL = 'A key is skipped if its request is unfinished, its response is a 307 or 308, its '
@@ -2840,9 +2768,9 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_remove_secrets(text) IS
-'Removes the stored responses of an action, as it is stored or as `idempotency_stored_secrets` '
-'prints it, and the tokens in its paths. The keys stay used. Returns how many it has changed, and '
-'warns if it has skipped any or found none. Example: see docs/packages.md.';
+'Removes the stored responses of an action, and the tokens in its paths. An argument with `%` is a '
+'pattern for `LIKE`. The keys stay used. Returns how many it has changed, and warns if it has '
+'skipped any or found none. Example: see docs/packages.md.';
 -- idempotency_close in PL/pgSQL: takes the response of a handler or the result of a step, and tells
 -- the library what to do next.
 

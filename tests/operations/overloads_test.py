@@ -34,7 +34,7 @@ MORE_WORK = b"""
     SELECT open(9005), close(
       '{"status": 201, "headers": {"Content-Type": "application/json", "Vary": "Accept"}}',
       convert_to('[' || repeat('1, ', 100) || '1]', 'UTF8'));
-    SELECT idempotency_remove_secrets(text 'POST /*');
+    SELECT idempotency_remove_secrets(text 'POST /%');
     CALL idempotency_cleanup();"""
 # The steps of an update from version 1.
 UPDATE = b"""

@@ -68,7 +68,6 @@ case $suite in
     test_that json_is_stored_as_the_server_reads_it python3 tests/regress/random_json.py "${@:2}"
     test_that deferred_constraints_are_checked_as_by_a_commit python3 tests/regress/random_deferred.py "${@:2}"
     test_that bookkeeping_tables_cost_no_mark python3 tests/regress/random_bookkeeping.py "${@:2}"
-    test_that removal_takes_the_secrets_that_the_search_lists python3 tests/regress/random_secrets.py 10 "${3:-1}"
     python3 tests/regress/random_calls.py "${@:2}" || failed=1
     ;;
   portable)

@@ -18,6 +18,7 @@ UNION ALL
 SELECT 'warning', format('the stored keys of %s may hold a secret: %s', action, reasons), format(
   E'-- If no route has a secret, use --skip secrets. '
   'Otherwise set one_time_secret for this route,\n'
-  '-- or keep the token out of its path. Then remove what is stored, which cannot be undone:\n'
-  'SELECT %I.idempotency_remove_secrets(%L);', nspname, action)
+  '-- or keep the token out of its path. Then remove what is stored, which cannot be undone.\n'
+  '-- A "%%" also fits other routes, and a retry of any removed success gets a 409:\n'
+  'SELECT %I.idempotency_remove_secrets(%L);', nspname, replace(action, '/*', '/%'))
 FROM installed, found WHERE action IS NOT NULL AND NOT is_note
