@@ -189,6 +189,17 @@ export interface Options {
    * arguments as principal(), and is called only if there is no user.
    */
   guest?(request: any, context?: any): Id | Promise<Id>;
+  /**
+   * Seals the stored responses and keys the fingerprints, so that the database reveals no token and
+   * no password. The default is the environment variable IDEMPOTENCY_SECRET. Every process needs
+   * the same, lasting value of at least 32 bytes, such as one from `openssl rand -hex 32`. To
+   * rotate it, list several secrets with commas: the first seals new keys, and all continue
+   * existing ones.
+   *
+   * Without a secret, the log gets an error at once, and each request with a key gets a 500 before
+   * its handler. Nothing is thrown at the start, so a build needs no secret.
+   */
+  secret?: string;
   /** Another name for the header. Then Idempotency-Key is not read. */
   header?: string;
   /**
@@ -217,7 +228,7 @@ export interface Options {
   action?(request: any): string;
   /**
    * The header Location of 201 responses, such as '/api/v1/orders/{resource_id}'. The id comes from
-   * the member "id" of the body.
+   * the member "id" of a JSON body of up to 1 MiB, and has to be a UUID.
    */
   location?(request: any): string | undefined;
   /**

@@ -25,6 +25,7 @@ const {
 const { ShortTransactions } = require('./own_commits/short_transactions.js');
 const { watchPool } = require('./own_commits/watch.js');
 const { current } = require('./base/scope.js');
+const { Secrets } = require('./base/secrets.js');
 const { stepsWrapper } = require('./exchange/steps.js');
 const { Store } = require('./exchange/store.js');
 const { toolWrapper } = require('./adapters/tool.js');
@@ -96,7 +97,9 @@ function optionsOf(given) {
         `pg-idempotency: the option ${name} has to be a function of the request.`,
       );
   }
-  return { ...defaults, ...given, atomic, header: header.toLowerCase(), guest, tenant };
+  const options = { ...defaults, ...given, atomic, header: header.toLowerCase(), guest, tenant };
+  delete options.secret; // so that no dump of an object shows it
+  return options;
 }
 
 /**
@@ -116,6 +119,7 @@ function wrappersOf(pool, given) {
     database: databaseOf(pool, given?.isolationLevel),
     shortTransactions: new ShortTransactions(pool),
     running: new Running(),
+    secrets: new Secrets(given?.secret),
     store: new Store(),
     turns: new Turns(),
   };

@@ -113,9 +113,14 @@ test('a tool without arguments has keys for other services, and jobs after the c
 });
 
 /** Serves the tool "own", and returns a function that resolves with the whole result of a call. */
-async function serveTool(config: any, callback: (pool: pg.Pool, input: any) => Promise<unknown>) {
+async function serveTool(
+  config: any,
+  callback: (pool: pg.Pool, input: any) => Promise<unknown>,
+  secret?: string,
+) {
   const { pool, idempotentTool } = idempotency(original, {
     atomic: true,
+    secret,
     principal: () => principal,
   });
   const server = new McpServer({ name: 'shop', version: '1' });
@@ -163,6 +168,20 @@ test('a key that was made of the arguments after the schema still replays', asyn
   );
   await call({ count: 1 }, name); // in format 2, the next call has this key too
   await call({}, name);
+  assert.equal(await effects(name), 1);
+});
+
+test('a call whose earlier result has another secret does not run again', async (t) => {
+  t.mock.method(console, 'error', () => {});
+  const name = newKey();
+  const config = { inputSchema: { count: z.number().default(1) } };
+  const call = await serveTool(config, (pool) => order(pool, name));
+  const withOtherSecret = await serveTool(config, (pool) => order(pool, name), newKey());
+  await call({ count: 1 }, name);
+  for (const input of [{ count: 1 }, {}]) {
+    const { isError, content } = await withOtherSecret(input, name);
+    assert.deepEqual([isError, /cannot read/.test(content[0].text)], [true, true]);
+  }
   assert.equal(await effects(name), 1);
 });
 

@@ -1,8 +1,15 @@
 // The rules that each library copies, against the vectors that all of them share.
 import assert from 'node:assert/strict';
+import crypto from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { factsOf, problem } from './node_modules/pg-idempotency/src/exchange/responses.js';
+import {
+  factsOfOneTimeSecret,
+  headersToSeal,
+  standInForLocation,
+  standInForType,
+} from './node_modules/pg-idempotency/src/exchange/facts.js';
+import { problem } from './node_modules/pg-idempotency/src/exchange/responses.js';
 import { formPages } from './node_modules/pg-idempotency/src/http/form.js';
 import {
   derivedKey,
@@ -11,6 +18,7 @@ import {
   principalOf,
   textOfId,
 } from './node_modules/pg-idempotency/src/base/key.js';
+import { Secret, secretsIn } from './node_modules/pg-idempotency/src/base/sealing_format.js';
 import { printable } from './node_modules/pg-idempotency/src/base/log.js';
 import {
   changesIn,
@@ -19,12 +27,14 @@ import {
   takesLock,
 } from './node_modules/pg-idempotency/src/postgres/sql_text.js';
 
+const nameOf = (vector) => vector.name ?? vector.code ?? JSON.stringify(vector);
+
 /** Makes a test for each vector of a list in tests/vectors. */
 function testEach(file, list, check, applies = () => true) {
   const vectors = JSON.parse(readFileSync(`tests/vectors/${file}`, 'utf8'))[list].filter(applies);
   assert.notEqual(vectors.length, 0);
   for (const vector of vectors)
-    test(`${file}, ${list}: ${vector.name ?? vector.code}`, () => check(vector));
+    test(`${file}, ${list}: ${nameOf(vector)}`, (t) => check(vector, t));
 }
 
 const localNamesIn = (sql, values = []) =>
@@ -88,11 +98,52 @@ testEach('responses.json', 'pages', ({ code, heading }) => {
 });
 
 testEach('responses.json', 'secrets', ({ headers, body, ...expected }) => {
-  const facts = factsOf({ status: 201, headers, body }, true);
+  const facts = factsOfOneTimeSecret({ status: 201, headers, body }, {});
   assert.deepEqual(
     [facts.response.headers, facts.response.resource_id ?? null, facts.body],
     [expected.passed_headers, expected.resource_id, undefined],
   );
+});
+
+testEach('sealing.json', 'rows', (vector, t) => {
+  const { owner, fingerprint, status, step } = vector;
+  const row = { owner, fingerprint, status, step };
+  const content = { headers: vector.headers, body: Buffer.from(vector.body) };
+  const secret = new Secret(vector.secret);
+  assert.equal(secret.fingerprint(owner, vector.hash), vector.keyed);
+  assert.deepEqual(secret.unseal(row, Buffer.from(vector.sealed, 'hex')), content);
+  assert.deepEqual(secret.unseal(row, secret.seal(row, content)), content);
+  if (vector.only_open) return;
+  t.mock.method(crypto, 'randomBytes', () => Buffer.from(vector.nonce, 'hex'));
+  assert.equal(secret.seal(row, content).toString('hex'), vector.sealed);
+});
+
+testEach('sealing.json', 'rows', ({ secret: text, sealed: hex, ...row }) => {
+  const [secret, sealed] = [new Secret(text), Buffer.from(hex, 'hex')];
+  for (let length = 0; length < sealed.length; length++)
+    assert.equal(secret.unseal(row, sealed.subarray(0, length)), undefined);
+  for (const other of [{ owner: 'other' }, { fingerprint: '00' }, { status: 202 }, { step: 'b' }])
+    assert.equal(secret.unseal({ ...row, ...other }, sealed), undefined);
+});
+
+testEach('sealing.json', 'secrets', ({ text, secrets }) => {
+  assert.deepEqual(secretsIn(text) ?? null, secrets);
+});
+
+testEach('sealing.json', 'content_types', ({ value, stand_in: expected }) => {
+  assert.equal(standInForType(value), expected);
+});
+
+testEach('sealing.json', 'locations', ({ value, action, stand_in: expected }) => {
+  assert.equal(standInForLocation(value, action), expected);
+});
+
+testEach('sealing.json', 'omitted_headers', (name) => {
+  assert.deepEqual(headersToSeal({ [name]: 'a' }), []);
+});
+
+testEach('sealing.json', 'kept_headers', (name) => {
+  assert.deepEqual(headersToSeal({ [name]: ['a', 'b'] }), [[name, 'a, b']]);
 });
 
 testEach('log_text.json', 'texts', ({ text, kept, escaped }) => {

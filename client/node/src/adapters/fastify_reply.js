@@ -348,7 +348,7 @@ class HeldReply {
     for (const name of Object.keys(headers)) reply.removeHeader(name);
     reply.code(final.status).headers(headers).headers(given.ofHooks);
     const kind = final.isOurs ? likelyKindOf(final) : given.kind;
-    // PostgreSQL may have reformatted a JSON body, which changes its length.
+    // The body may be ours, and have another length than the handler's.
     if (reply.hasHeader('content-length'))
       reply.header('content-length', String(Buffer.byteLength(final.body ?? '')));
     // Fastify adds Content-Length to a body that is not a stream, and a response must not have both

@@ -58,6 +58,17 @@ function hadOtherKey(sent, parsed) {
 /** @param {Response} response */
 const isReplay = (response) => response.headers.has('idempotent-replay');
 
+/**
+ * Whether an earlier call has a result, even if we lack the secret to read it.
+ * @param {Response} response
+ */
+async function hasEarlierResult(response) {
+  if (isReplay(response)) return true;
+  /** @type {any} */
+  const problem = response.status === 409 && (await response.clone().json());
+  return problem?.reason === 'other_secret';
+}
+
 /** @param {Response} response */
 async function resultOf(response) {
   /** @type {any} */
@@ -100,7 +111,8 @@ function runnerOf(shared) {
   return async (call, parsed, handler) => {
     const sent = argumentsSentWith(call.extra) ?? parsed;
     const older = hadOtherKey(sent, parsed) && (await lookUp(requestFor(call, parsed)));
-    return older && isReplay(older) ? older : keyed(handler)(requestFor(call, sent));
+    if (older && (await hasEarlierResult(older))) return older;
+    return keyed(handler)(requestFor(call, sent));
   };
 }
 

@@ -114,9 +114,6 @@ function responseOf(final, own) {
     headers.delete('Content-Length');
     return new Response(new Blob([body]).stream(), init);
   }
-  // PostgreSQL may have reformatted a JSON body, which changes its length.
-  if (headers.has('Content-Length'))
-    headers.set('Content-Length', `${Buffer.byteLength(body ?? '')}`);
   return new Response(body, init);
 }
 

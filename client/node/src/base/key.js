@@ -76,7 +76,7 @@ function principalOfGuests(tenant) {
 }
 
 /**
- * The principal as the server makes it. We need it only for requests that never reach the server.
+ * The principal as the server makes it.
  * @param {string} user
  * @param {string} [tenant]
  */

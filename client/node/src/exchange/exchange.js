@@ -8,6 +8,7 @@ const { KeyedRequest } = require('./keyed_transaction.js');
 const { OwnCommitsRequest } = require('./own_commits.js');
 const { contentTooLarge, problem, reportedStatusOf, unavailable } = require('./responses.js');
 const { Route } = require('./route.js');
+const { Sealing } = require('./sealing.js');
 const { endBody, fingerprintsOf } = require('../http/body.js');
 const { isByScript, keysInForm, readable } = require('../http/form.js');
 const { hideAbort } = require('../http/hang_up.js');
@@ -25,7 +26,7 @@ const { andThen } = require('../base/waiting.js');
 /** @typedef {import('../index.js').Options} Given */
 /**
  * @typedef {Required<Omit<Given, 'isolationLevel' | 'keyFormat' | 'maxBodyValues' | 'routes'
- *   | 'transactionWithoutKey'>> & Pick<Given, 'keyFormat'>} Options
+ *   | 'secret' | 'transactionWithoutKey'>> & Pick<Given, 'keyFormat'>} Options
  */
 /** @typedef {import('./turns.js').Turn} Turn */
 /**
@@ -41,6 +42,7 @@ const { andThen } = require('../base/waiting.js');
  * @property {import('../transaction/pool.js').Database} database
  * @property {import('../own_commits/short_transactions.js').ShortTransactions} shortTransactions
  * @property {import('../base/waiting.js').Running} running
+ * @property {import('../base/secrets.js').Secrets} secrets
  * @property {import('./store.js').Store} store
  * @property {import('./turns.js').Turns} turns
  */
@@ -50,9 +52,12 @@ const { andThen } = require('../base/waiting.js');
  *   Identity
  */
 /**
- * Each way to run a handler gets these.
  * @typedef {{ shared: Shared, request: Request, route: Route, context: Context, handler: Handler }}
  *   Parts
+ */
+/**
+ * Each way to run a keyed handler gets these.
+ * @typedef {Parts & { opening: import('./store.js').Opening, sealing: Sealing }} KeyedParts
  */
 
 const NO_USER =
@@ -311,14 +316,18 @@ class Exchange {
     try {
       // Read the body before entering the queue, so that a stalled upload cannot block its retry.
       const ignoredFields = [...(route.rules.ignoredFields ?? [])];
-      const fingerprints = await fingerprintsOf(request, ignoredFields, this.#shared.bodyLimits);
+      const hashes = await fingerprintsOf(request, ignoredFields, this.#shared.bodyLimits);
       this.#isSeenInPart = await isSeenInPart(request);
-      // The server replaces a script's draft instead of refusing its key, which repeats its write.
-      const holdsBackOlder = ignoredFields.length > 0 && !identity.by_script;
-      const opening = { ...identity, ...route.members, ...fingerprints, holdsBackOlder };
+      const sealing = new Sealing(parts, {
+        // Guests share their principal, so the hash of the guest's id tells them apart.
+        owner: `${this.#principal}${identity.guest ? identity.user : ''}`,
+        hashes: [hashes.fingerprint, ...(hashes.older_fingerprints ?? [])],
+        hasKey: identity.key !== undefined || identity.form_keys !== undefined,
+      });
+      const keyedParts = { ...parts, opening: { ...identity, ...route.members }, sealing };
       return await this.#respondInQueue(identity, (turn) => {
-        if (this.hasOwnCommits) return new OwnCommitsRequest(parts, opening).respond(turn);
-        return new KeyedRequest(parts, opening).respond();
+        if (this.hasOwnCommits) return new OwnCommitsRequest(keyedParts).respond(turn);
+        return new KeyedRequest(keyedParts).respond();
       });
     } catch (error) {
       if (error instanceof Unavailable) return unavailable(route, error);

@@ -4,11 +4,11 @@
 // whole request or for one step. It repeats our own statements, but never the application's code.
 const { discardsAsReadOnly } = require('../postgres/read_only.js');
 const { ATTEMPTS, Unavailable, decideAfter, pauseAfter } = require('../base/retry.js');
+const { factsOf, factsOfOneTimeSecret } = require('./facts.js');
 const { Steps } = require('./steps.js');
 const { undoes } = require('./store.js');
 const { Transaction, current } = require('../transaction/transaction.js');
 const {
-  factsOf,
   hidesException,
   responseIfDoomed,
   responseOfServer,
@@ -18,9 +18,8 @@ const {
   warnOfUndoneCommit,
 } = require('./responses.js');
 
-/** @typedef {import('./exchange.js').Parts} Parts */
+/** @typedef {import('./exchange.js').KeyedParts} Parts */
 /** @typedef {import('../http/messages.js').Response} Response */
-/** @typedef {import('./store.js').Opening} Opening */
 /** @typedef {import('./store.js').Reply} Reply */
 /** @typedef {import('./handler.js').Result} Result */
 /**
@@ -66,21 +65,18 @@ const isCommitted = ({ next }) => next === 'commit' || next === 'committed';
 
 class KeyedRequest {
   #parts;
-  #opening;
   #keyed;
   /** @type {Result} What the handler has responded. */
   #result = 'passed';
   /** @type {Verdict} */
   #verdict = 'roll_back';
+  /** @type {import('./facts.js').Facts['ourHeaders']} */
+  #ourHeaders;
 
-  /**
-   * @param {Parts} parts
-   * @param {Opening} opening
-   */
-  constructor(parts, opening) {
+  /** @param {Parts} parts */
+  constructor(parts) {
     this.#parts = parts;
-    this.#opening = opening;
-    this.#keyed = new KeyedTransaction(parts, opening);
+    this.#keyed = new KeyedTransaction(parts);
   }
 
   /**
@@ -195,11 +191,11 @@ class KeyedRequest {
   #ending({ sqlstates, hasEffect }) {
     const { route, context } = this.#parts;
     const { hasSecret, hooks } = context;
-    const { response, body } = factsOf(
-      /** @type {Response} */ (this.#result),
-      hasSecret,
-      route.rules,
-    );
+    const result = /** @type {Response} */ (this.#result);
+    const { response, body, ourHeaders } = hasSecret
+      ? factsOfOneTimeSecret(result, route.rules)
+      : factsOf(result, this.#parts);
+    this.#ourHeaders = ourHeaders;
     if (sqlstates.length > 0) response.sqlstates = sqlstates;
     if (hasEffect || !hooks.isEmpty) response.has_effect = true;
     return { response, body, hooks };
@@ -219,7 +215,7 @@ class KeyedRequest {
     if (result === 'passed' || result.isOurs) return result;
     route.report(isStored ? 'stored' : 'not_stored', { status: result.status });
     if (isStored && !context.hasSecret) warnOfLostCookie(route, result, handler.outerCookies);
-    return isStored ? storedResponse(result, reply, context.hasSecret) : result;
+    return isStored ? storedResponse(result, this.#ourHeaders ?? reply.headers) : result;
   }
 
   /**
@@ -248,7 +244,7 @@ class KeyedRequest {
   /** A concurrent retry may have been faster. Then the server sends its response. */
   #closeAfterSteps() {
     const { sqlstates, hasBegun } = /** @type {Steps} */ (this.#parts.context.steps);
-    const keyed = new KeyedTransaction(this.#parts, this.#opening);
+    const keyed = new KeyedTransaction(this.#parts);
     return keyed.run(async () => this.#ending({ sqlstates, hasEffect: hasBegun }));
   }
 }
@@ -267,16 +263,16 @@ class KeyedTransaction {
 
   /**
    * @param {Parts} parts
-   * @param {Opening} opening
+   * @param {string} [step] its name, unless the transaction is for the whole request
    */
-  constructor(parts, opening) {
+  constructor(parts, step) {
     this.#parts = parts;
-    this.#opening = opening;
+    this.#opening = { ...parts.opening, step };
   }
 
   /** @param {string} name */
   forStep(name) {
-    return new KeyedTransaction(this.#parts, { ...this.#opening, step: name });
+    return new KeyedTransaction(this.#parts, name);
   }
 
   /**
@@ -344,7 +340,7 @@ class KeyedTransaction {
    * @param {Work} work
    */
   async #openAndClose(transaction, work) {
-    const { store } = this.#parts.shared;
+    const { shared, sealing } = this.#parts;
     const opened = await this.#open(transaction);
     if (opened.next === 'commit_and_again') await transaction.commit();
     const { claim } = opened;
@@ -355,7 +351,8 @@ class KeyedTransaction {
     const ending = await work(transaction, claim);
     if (ending === 'roll_back') return ROLLED_BACK;
     this.#closed = { transaction, claim, ending };
-    return store.close(transaction, { claim, response: ending.response, body: ending.body });
+    const { response, body } = ending;
+    return sealing.unseal(await shared.store.close(transaction, { claim, response, body }));
   }
 
   /**
@@ -364,8 +361,12 @@ class KeyedTransaction {
    * @param {Transaction} transaction
    */
   async #open(transaction) {
+    const { shared, sealing } = this.#parts;
+    const previous = this.#closed?.claim;
     try {
-      return await this.#parts.shared.store.open(transaction, this.#opening, this.#closed?.claim);
+      return await sealing.open(this.#opening, (request, isRepeated) =>
+        shared.store.open(transaction, request, { previous, isRepeated }),
+      );
     } catch (error) {
       if (!discardsAsReadOnly(transaction.pool, error)) throw error;
       transaction.connection.isSpoiled = true;

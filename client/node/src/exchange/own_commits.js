@@ -9,9 +9,9 @@ const { MissingGrant } = require('../postgres/installation.js');
 const { ATTEMPTS, Unavailable, decideOn, pauseAfter } = require('../base/retry.js');
 const { scope } = require('../base/scope.js');
 const { within } = require('../base/waiting.js');
+const { factsOf, factsOfOneTimeSecret } = require('./facts.js');
 const {
   documentOf,
-  factsOf,
   hidesException,
   reportedStatusOf,
   responseOfServer,
@@ -25,7 +25,7 @@ const { describeCase, failureOf } = require('./unknown_outcome.js');
 /** @typedef {import('../http/messages.js').Response} Response */
 /** @typedef {import('./store.js').Reply} Reply */
 /** @typedef {import('./handler.js').Result} Result */
-/** @typedef {{ response: import('./store.js').Closing, body?: Buffer }} Facts */
+/** @typedef {import('./facts.js').Facts} Facts */
 
 const FIRST_PAUSE = 10;
 const PAUSE_MAX = 250;
@@ -65,13 +65,10 @@ class OwnCommitsRequest {
   /** Whether the client has the handler's status, so that no 409 can make it retry. */
   #isSent = false;
 
-  /**
-   * @param {import('./exchange.js').Parts} parts
-   * @param {import('./store.js').Opening} opening
-   */
-  constructor(parts, opening) {
+  /** @param {import('./exchange.js').KeyedParts} parts */
+  constructor(parts) {
     this.#parts = parts;
-    this.#opening = { ...opening, attempt: randomUUID() };
+    this.#opening = { ...parts.opening, attempt: randomUUID() };
   }
 
   /**
@@ -112,7 +109,9 @@ class OwnCommitsRequest {
     const { store, shortTransactions } = this.#parts.shared;
     try {
       for (let count = 0; count < ATTEMPTS; count++) {
-        const reply = await store.claim(shortTransactions, this.#opening);
+        const reply = await this.#parts.sealing.open(this.#opening, (request) =>
+          store.claim(shortTransactions, request),
+        );
         if (reply.next !== 'commit_and_again') return reply;
       }
     } catch (error) {
@@ -198,7 +197,7 @@ class OwnCommitsRequest {
     if (reply === 'no_reply') this.#isSent = true;
     if (result !== 'passed' && reply !== 'no_reply')
       this.#advise(attempt, { result, facts, reply });
-    const final = this.#responseTo(result, reply);
+    const final = this.#responseTo(result, facts, reply);
     const end = { claim, result, final };
     if (reply !== 'no_reply' || this.#closeError) this.#reportFailure(reply, end);
     else shared.running.add(closing.then((late) => this.#reportFailure(late, end)));
@@ -262,13 +261,15 @@ class OwnCommitsRequest {
   #factsOf(result, attempt) {
     const { route, context } = this.#parts;
     if (result === 'passed') return NOT_RUN;
-    if (hidesException(result)) return factsOf({ status: 500, headers: {} }, false, route.rules);
-    const { response, body } = factsOf(result, context.hasSecret, route.rules);
-    if (result.isIncomplete) response.incomplete = true;
+    if (hidesException(result)) return factsOf({ status: 500, headers: {} }, this.#parts);
+    const facts = context.hasSecret
+      ? factsOfOneTimeSecret(result, route.rules)
+      : factsOf(result, this.#parts);
+    const { response } = facts;
     if (attempt.sqlstates.size > 0) response.sqlstates = [...attempt.sqlstates];
     // The mark of a hook would come too late.
     if (result.status < 400 && !context.hooks.isEmpty) response.has_effect = true;
-    return { response, body };
+    return facts;
   }
 
   /**
@@ -333,10 +334,11 @@ class OwnCommitsRequest {
 
   /**
    * @param {Result} result
+   * @param {Facts} facts
    * @param {Reply | 'no_reply'} reply
    * @returns {Result}
    */
-  #responseTo(result, reply) {
+  #responseTo(result, { ourHeaders }, reply) {
     const { route, context, handler } = this.#parts;
     if (result === 'passed') return result;
     const { status, isSent } = result;
@@ -347,7 +349,7 @@ class OwnCommitsRequest {
     if (reply.next === 'stored') {
       route.report('stored', { status });
       if (!context.hasSecret) warnOfLostCookie(route, result, handler.outerCookies);
-      return isSent ? result : storedResponse(result, reply, context.hasSecret);
+      return isSent ? result : storedResponse(result, ourHeaders ?? reply.headers);
     }
     if (hasProblem(reply) && !isSent) return responseOfServer(route, reply);
     route.report('not_stored', { status });

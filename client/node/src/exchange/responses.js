@@ -1,8 +1,7 @@
 'use strict';
-// Describes a handler's response for idempotency_close, and builds the responses that come from
-// PostgreSQL or from this package. It also has the errors and warnings about a handler's response.
+// Builds the responses that come from PostgreSQL or from this package. It also has the errors and
+// warnings about a handler's response.
 const { STATUS_CODES } = require('node:http');
-const { isUuid } = require('../base/key.js');
 const { quoted } = require('../base/log.js');
 
 /** @typedef {import('./route.js').Route} Route */
@@ -21,6 +20,15 @@ const UNKNOWN_OUTCOME =
   'atomic: true undoes the writes of a failure, even of a crash, but it undoes counters too, ' +
   'holds locks longer, and needs jobs and emails to wait for onCommit().';
 
+const PROBLEM_TYPE = 'application/problem+json';
+const OTHER_SECRET = {
+  status: 409,
+  detail:
+    'This server cannot read the first request with this Idempotency-Key. ' +
+    'Check its result before you send a new key.',
+  code: 'outcome_unknown',
+  reason: 'other_secret',
+};
 const PROBLEMS = {
   unknown_principal: {
     status: 401,
@@ -50,15 +58,45 @@ function problem(route, code, { error, errorUrl, detail = PROBLEMS[code].detail 
   const { status } = PROBLEMS[code];
   if (error) route.logged(error);
   else route.report('refused', { status, error, detail: code });
-  const type = errorUrl?.replaceAll('{code}', code) || 'about:blank';
-  // Node still has the name that RFC 9110 has replaced.
-  const title = status === 413 ? 'Content Too Large' : STATUS_CODES[status];
-  const document = { type, title, status, detail, code, correlation_id: route.correlationId };
   /** @type {Headers} */
-  const headers = { 'Content-Type': 'application/problem+json' };
+  const headers = { 'Content-Type': PROBLEM_TYPE };
   if (status === 409 || status === 503) headers['Retry-After'] = '1';
-  return { status, headers, body: JSON.stringify(document), isOurs: true };
+  const body = problemDocument(route, { status, detail, code }, errorUrl);
+  return { status, headers, body, isOurs: true };
 }
+
+/**
+ * @param {Route} route
+ * @param {{ status: number, detail: string, code: string, reason?: string }} members
+ * @param {string | null} [errorUrl]
+ */
+function problemDocument(route, members, errorUrl) {
+  const type = errorUrl?.replaceAll('{code}', members.code) || 'about:blank';
+  // Node still has the name that RFC 9110 has replaced.
+  const title = members.status === 413 ? 'Content Too Large' : STATUS_CODES[members.status];
+  return JSON.stringify({ type, title, ...members, correlation_id: route.correlationId });
+}
+
+/**
+ * Takes the place of a reply whose body cannot be unsealed. PostgreSQL sends the same problem for a
+ * key that has another secret.
+ * @param {Route} route
+ * @param {string | null} errorUrl
+ * @returns {Reply}
+ */
+function unreadableReply(route, errorUrl) {
+  const body = Buffer.from(problemDocument(route, OTHER_SECRET, errorUrl));
+  return { next: 'send', status: 409, headers: { 'Content-Type': PROBLEM_TYPE }, body };
+}
+
+/**
+ * Whether a reply refuses a key whose row this process cannot read.
+ * @param {Reply} reply
+ */
+const isOtherSecret = (reply) =>
+  reply.status === OTHER_SECRET.status &&
+  !reply.headers['Idempotent-Replay'] &&
+  documentOf(reply)?.reason === OTHER_SECRET.reason;
 
 /**
  * @param {Route} route
@@ -99,10 +137,11 @@ function responseOfServer(route, { status = 500, headers, body }) {
 /**
  * A problem tells the client what it can do. What the operator can change goes into the log.
  * @param {Route} route
- * @param {{ code?: string, detail?: string, errors?: { code: string, detail?: string }[] }} problem
+ * @param {{ code?: string, reason?: string, errors?: { code: string }[] }} problem
  */
 function adviseOperator(route, problem) {
-  if (problem.code === 'outcome_unknown') route.warn(UNKNOWN_OUTCOME);
+  const hasFailed = problem.code === 'outcome_unknown' && problem.reason !== OTHER_SECRET.reason;
+  if (hasFailed) route.warn(UNKNOWN_OUTCOME);
   const hasWrongFormat = problem.errors?.some(({ code }) => code === 'invalid_format');
   const acceptsText = JSON.stringify(problem).includes('1 to 255 visible characters');
   if (hasWrongFormat && !acceptsText) route.warn(WRONG_FORMAT);
@@ -119,7 +158,7 @@ function documentOf({ body = '' }) {
 
 /**
  * The values of the headers Set-Cookie.
- * @param {Response} response
+ * @param {Pick<Response, 'headers'>} response
  */
 const cookiesOf = ({ headers }) => [headers['set-cookie'] ?? []].flat();
 
@@ -129,54 +168,14 @@ const cookiesOf = ({ headers }) => [headers['set-cookie'] ?? []].flat();
  */
 const nameOfCookie = (cookie) => /^([^=;]*)=/.exec(cookie)?.[1].trim() ?? '';
 
-/** @param {Headers} headers */
-function withoutCookies(headers) {
-  const others = Object.entries(headers).filter(([name]) => name.toLowerCase() !== 'set-cookie');
-  return Object.fromEntries(others);
-}
-
 /**
- * The arguments of idempotency_close. The server may log them, so a secret stays here, and so does
- * each cookie that the route does not name.
+ * The response of the handler once it is stored. The adapter still has the handler's own headers.
  * @param {Response} response
- * @param {boolean} hasSecret
- * @param {import('../index.js').Rules} [rules]
- * @returns {{ response: import('./store.js').Closing, body?: Buffer }}
- */
-function factsOf(response, hasSecret, { temporaryStatuses, replayCookies } = {}) {
-  const { status, headers, body } = response;
-  const temporary = temporaryStatuses?.includes(status) || undefined;
-  if (hasSecret) {
-    const id = documentOf(response)?.id;
-    /** @type {Headers} */
-    const keptHeaders = headers.location ? { location: '' } : {};
-    const resource = isUuid(id) ? id : undefined;
-    return {
-      response: { status, temporary, headers: keptHeaders, secret: true, resource_id: resource },
-    };
-  }
-  const named = cookiesOf(response).filter((cookie) =>
-    replayCookies?.includes(cookie.split('=')[0].trim()),
-  );
-  const cookies = named.length > 0 ? named : undefined;
-  const bytes = body?.length ? Buffer.from(body) : undefined;
-  const sent = withoutCookies(headers);
-  // The server takes a body for JSON, and may rewrite it, unless we say that it has no type.
-  if (bytes) sent['content-type'] ??= '';
-  return { response: { status, temporary, headers: sent, cookies }, body: bytes };
-}
-
-/**
- * The response of the handler as the server has stored it. It keeps all of its own cookies.
- * @param {Response} response
- * @param {Reply} reply
- * @param {boolean} hasSecret then the server has not seen the headers, and cannot replace them
+ * @param {Headers} ourHeaders each is added unless the handler has set it
  * @returns {Response}
  */
-function storedResponse({ status, headers, body }, reply, hasSecret) {
-  if (!hasSecret)
-    return { status, headers: withoutCookies(reply.headers), body: reply.body ?? body };
-  const added = Object.entries(reply.headers).filter(([name]) => !(name.toLowerCase() in headers));
+function storedResponse({ status, headers, body }, ourHeaders) {
+  const added = Object.entries(ourHeaders).filter(([name]) => !(name.toLowerCase() in headers));
   return { status, headers: Object.fromEntries(added), body };
 }
 
@@ -324,9 +323,10 @@ function warnOfStoredOutage(route) {
 
 module.exports = {
   contentTooLarge,
+  cookiesOf,
   documentOf,
-  factsOf,
   hidesException,
+  isOtherSecret,
   isThrownSuccess,
   problem,
   reportedStatusOf,
@@ -335,6 +335,7 @@ module.exports = {
   storedResponse,
   successStatusOf,
   unavailable,
+  unreadableReply,
   warnIfIdle,
   warnOfLostCookie,
   warnOfNoWrite,

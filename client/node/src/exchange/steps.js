@@ -40,7 +40,7 @@ class Steps {
   sqlstates = [];
 
   /**
-   * @param {import('./exchange.js').Parts} parts
+   * @param {import('./exchange.js').KeyedParts} parts
    * @param {import('./keyed_transaction.js').KeyedTransaction} keyed the transaction of
    *   the whole request
    */
@@ -59,7 +59,7 @@ class Steps {
    * @param {() => unknown} operation
    */
   async run(name, operation) {
-    const { route, context } = this.#parts;
+    const { route, context, sealing } = this.#parts;
     this.#register(name);
     /** @type {Transaction | undefined} The transaction in which the operation has started. */
     let used;
@@ -73,12 +73,12 @@ class Steps {
       const value = await transaction.lend(operation);
       await transaction.finish();
       result = Buffer.from(JSON.stringify(value) ?? 'null');
-      return { response: {}, body: result, hooks };
+      return { response: {}, body: sealing.sealStep(name, result), hooks };
     };
     const keyed = this.#keyed.forStep(name);
     const reply = await keyed.runHandler(work).catch((error) => this.#rethrow(error, used));
     if (reply.next === 'send') this.#refuse(responseOfServer(route, reply));
-    return JSON.parse(String(reply.body ?? result));
+    return JSON.parse(String(reply.next === 'skip' ? reply.body : result));
   }
 
   /** @param {string} name */

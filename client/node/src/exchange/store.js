@@ -19,7 +19,7 @@ const {
 /** @typedef {import('../postgres/installation.js').Runner} Runner */
 /** @typedef {import('../http/messages.js').Headers} Headers */
 /**
- * The argument "request" of idempotency_open.
+ * The argument "request" of idempotency_open, except for the members that Sealing adds.
  * @typedef {object} Opening
  * @property {string} user
  * @property {string} [tenant]
@@ -27,9 +27,6 @@ const {
  * @property {string} [ttl]
  * @property {boolean} existing_handler
  * @property {string} action
- * @property {string} fingerprint
- * @property {string[]} [older_fingerprints]
- * @property {boolean} [holdsBackOlder] It is for openWith(), and the server does not get it.
  * @property {string} [key]
  * @property {string} [key_format]
  * @property {string[]} [form_keys]
@@ -42,6 +39,10 @@ const {
  * @property {boolean} [replay_cookies]
  */
 /**
+ * @typedef {Opening & { fingerprint: string, older_fingerprints?: string[], sealed: true }}
+ *   KeyedOpening
+ */
+/**
  * The argument "response" of idempotency_close.
  * @typedef {object} Closing
  * @property {number} [status]
@@ -51,7 +52,6 @@ const {
  * @property {string} [resource_id]
  * @property {boolean} [has_effect]
  * @property {boolean} [temporary]
- * @property {string[]} [cookies]
  * @property {boolean} [incomplete] only with own commits
  * @property {boolean} [marked] only with own commits
  * @property {boolean} [single_commit] only with marked
@@ -87,8 +87,8 @@ const textsFor = (schema) => ({
 });
 
 /**
- * In Node, each character of a header is a byte. Libraries in other languages store UTF-8 as it is,
- * and other bytes as U+EF80 to U+EFFF, and Node would refuse to send either.
+ * In Node, each character of a header is a byte. A plain row from another language has UTF-8 as it
+ * is, and other bytes as U+EF80 to U+EFFF, and Node would refuse to send either.
  * @param {string} name
  * @param {unknown} value
  */
@@ -112,28 +112,6 @@ function replyOf([next, status, headers, body, claim]) {
   };
 }
 
-/**
- * Whether the key belongs to another request. The status of that problem is a setting.
- * @param {Reply} reply of idempotency_open
- */
-const isReuse = ({ next, headers, body }) =>
-  next === 'send' &&
-  !headers['Idempotent-Replay'] &&
-  JSON.parse(String(body)).code === 'idempotency_key_reuse';
-
-/**
- * Older fingerprints cover a route's ignored fields, so they could reveal a card number in
- * PostgreSQL's log. The server gets those only after it has refused the key without them.
- * @param {Opening} request
- * @param {(json: string, isSecond: boolean) => Promise<Reply>} open calls idempotency_open
- */
-async function openWith({ holdsBackOlder, ...members }, open) {
-  const isHeldBack = holdsBackOlder && members.older_fingerprints !== undefined;
-  const first = isHeldBack ? { ...members, older_fingerprints: undefined } : members;
-  const reply = await open(JSON.stringify(first), false);
-  return isHeldBack && isReuse(reply) ? open(JSON.stringify(members), true) : reply;
-}
-
 class Store {
   /** @type {ReturnType<typeof textsFor> | undefined} */
   #texts;
@@ -152,19 +130,20 @@ class Store {
   /**
    * Begins the transaction, and claims the key. This waits if another request is using that key.
    * @param {Transaction} transaction
-   * @param {Opening} request
-   * @param {string | undefined} previous the claim of the last attempt whose COMMIT had no reply
+   * @param {KeyedOpening} request
+   * @param {object} facts
+   * @param {string | undefined} facts.previous the claim of the last attempt whose COMMIT had no
+   *   reply
+   * @param {boolean} facts.isRepeated whether this transaction has called open() before
    */
-  async open(transaction, request, previous) {
+  async open(transaction, request, { previous, isRepeated }) {
     try {
       const text = (this.#texts ?? (await this.#findFunctions(transaction.connection))).open;
-      return await openWith(request, async (json, isSecond) => {
-        const values = [json, previous ?? null];
-        const statement = { name: 'idempotency_open', text, values, mayWait: this.waitTimeout };
-        const row = await transaction.open(statement, isSecond);
-        transaction.connection.driver.allowPrepared(Number(row.at(-1)));
-        return replyOf(row);
-      });
+      const values = [JSON.stringify(request), previous ?? null];
+      const statement = { name: 'idempotency_open', text, values, mayWait: this.waitTimeout };
+      const row = await transaction.open(statement, isRepeated);
+      transaction.connection.driver.allowPrepared(Number(row.at(-1)));
+      return replyOf(row);
     } catch (/** @type {any} */ error) {
       await this.#checkGrant(error, transaction.connection, [START_AGAIN]);
       throw this.#explained(error);
@@ -216,7 +195,7 @@ class Store {
   /**
    * Claims the key for an attempt with own commits, and commits that.
    * @param {ShortTransactions} transactions
-   * @param {Opening} request
+   * @param {KeyedOpening} request
    */
   async claim(transactions, request) {
     const texts =
@@ -226,15 +205,13 @@ class Store {
         throw error;
       }));
     try {
-      return await openWith(request, async (json) => {
-        const values = [json, null];
-        const [row] = await transactions.run(
-          [{ name: 'idempotency_open', text: texts.open, values, mayWait: this.waitTimeout }],
-          (driver, [first]) => driver.allowPrepared(Number(first.at(-1))),
-        );
-        this.#mark = texts.mark;
-        return replyOf(row);
-      });
+      const values = [JSON.stringify(request), null];
+      const [row] = await transactions.run(
+        [{ name: 'idempotency_open', text: texts.open, values, mayWait: this.waitTimeout }],
+        (driver, [first]) => driver.allowPrepared(Number(first.at(-1))),
+      );
+      this.#mark = texts.mark;
+      return replyOf(row);
     } catch (/** @type {any} */ error) {
       await this.#checkGrant(error, transactions);
       throw this.#explained(error);

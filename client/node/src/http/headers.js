@@ -5,17 +5,6 @@
 /** @typedef {import('./messages.js').NodeResponse} NodeResponse */
 
 /**
- * Whether an ETag is the weak one that Express computes from the length and SHA-1 of each body.
- * Such an ETag no longer fits if PostgreSQL reformats the body.
- * @param {unknown} etag
- * @param {Buffer | string} [body]
- */
-function isETagOfExpress(etag, body = '') {
-  const [, length] = /^W\/"([0-9a-f]+)-[A-Za-z0-9+/]{27}"$/.exec(String(etag)) ?? [];
-  return parseInt(length, 16) === Buffer.byteLength(body);
-}
-
-/**
  * Returns the headers that a handler has added or changed, without Content-Length. Content-Type is
  * always included, whoever has set it, because it describes the body.
  * @param {Record<string, unknown>} headers
@@ -120,7 +109,6 @@ module.exports = {
   addedHeaders,
   cookiesIn,
   applyHead,
-  isETagOfExpress,
   keepFileName,
   replaceHeaders,
   setHeaders,

@@ -2,7 +2,7 @@
 // Holds back the response of a handler until its transaction has committed. Express, NestJS and raw
 // replies of Fastify respond by calling the methods of Node's ServerResponse.
 const { current, isStale } = require('../transaction/transaction.js');
-const { cookiesIn, isETagOfExpress } = require('./headers.js');
+const { cookiesIn } = require('./headers.js');
 const { InterceptedResponse, checkChunk } = require('./intercepted_response.js');
 const { canBeTimeout, isTimeoutResponse } = require('./timeouts.js');
 
@@ -235,7 +235,6 @@ class HeldResponse {
     this.#hasEnded = true;
     this.#stopStreamTimer();
     const body = this.#body;
-    if (isETagOfExpress(response.getHeader('etag'), body)) response.removeHeader('etag');
     const { hasDeniedHead } = this.#intercepted; // takeEnd() reads headersSent too
     this.#intercepted.takeEnd();
     const given = { status: response.statusCode, headers: this.#intercepted.addedHeaders, body };

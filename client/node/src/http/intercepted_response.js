@@ -167,8 +167,7 @@ class InterceptedResponse {
     if (this.#lastHeaders) replaceHeaders(response, this.#lastHeaders);
     response.statusCode = status;
     setHeaders(response, isOurs ? withEarlierCookies(headers, this.#before.headers) : headers);
-    // PostgreSQL may have reformatted a JSON body, so set its length again. A chunked body must not
-    // have a length.
+    // The body may be ours, so set its length again. A chunked body must not have a length.
     const isChunked = response.hasHeader('Transfer-Encoding') || response.hasHeader('Trailer');
     if (isChunked) response.removeHeader('Content-Length');
     else if (body?.length) response.setHeader('Content-Length', Buffer.byteLength(body));

@@ -3,7 +3,7 @@
 // closed. A stream goes to the client as it would without a key, and is stored if it ends.
 const { PassThrough } = require('node:stream');
 const { PATIENCE_WITH_KEY } = require('./hang_up.js');
-const { cookiesIn, isETagOfExpress } = require('./headers.js');
+const { cookiesIn } = require('./headers.js');
 const { InterceptedResponse, checkChunk } = require('./intercepted_response.js');
 const { BODY_MAX, STREAM_PATIENCE } = require('./held.js');
 const { canBeTimeout } = require('./timeouts.js');
@@ -24,7 +24,7 @@ const PARTS_PATIENCE = 200;
  */
 function patienceFor(contentType) {
   if (/event-stream/.test(String(contentType))) return 0;
-  // PostgreSQL can reformat JSON, and the first response should equal its replays.
+  // The id in JSON can give the response its Location, which has to be sent before the body.
   return /[/+]json\s*(;|$)/.test(String(contentType)) ? STREAM_PATIENCE : PARTS_PATIENCE;
 }
 
@@ -261,8 +261,6 @@ class RecordedResponse {
     if (chunk) this.#lastChunk = this.#recording.add(chunk, encoding);
     if (callback) response.once('finish', callback);
     const content = this.#recording.content({ isSent: this.#isFlowing });
-    if (!this.#isFlowing && isETagOfExpress(response.getHeader('etag'), content.body))
-      response.removeHeader('etag');
     this.#intercepted.takeEnd();
     this.#give(response.statusCode, content);
     return response;

@@ -188,11 +188,11 @@ class Transaction {
   /**
    * Runs our first statement and sets the savepoint of the operation, in one round trip.
    * @param {Statement} statement
-   * @param {boolean} [isSecond] whether an earlier call has set that savepoint already
+   * @param {boolean} [isRepeated] whether an earlier call has set that savepoint already
    */
-  async open(statement, isSecond = false) {
+  async open(statement, isRepeated = false) {
     const rows = await this.deferred.ask({
-      before: isSecond ? [{ text: 'RELEASE operation' }, statement] : [statement],
+      before: isRepeated ? [{ text: 'RELEASE operation' }, statement] : [statement],
       name: 'idempotency_has_deferrable',
       after: [{ text: 'SAVEPOINT operation' }],
     });
