@@ -23,7 +23,7 @@ example() { tests/support/manual.py example "$1" | sed "${2:-}" | as_here; } # L
 open_terminal() { # NAME
   terminal=$work/$1
   mkdir -p "$terminal/shop"
-  echo "unset PGUSER PGPASSWORD PGDATABASE; export PGHOST=$cluster PYTHONDONTWRITEBYTECODE=1" >"$terminal/state"
+  echo "unset PGUSER PGPASSWORD PGDATABASE IDEMPOTENCY_SECRET; export PGHOST=$cluster PYTHONDONTWRITEBYTECODE=1" >"$terminal/state"
 }
 typed() { # COMMANDS
   env --chdir="$terminal/shop" bash -eo pipefail -c ". ../state; $1

@@ -1,6 +1,7 @@
 // An MCP server. Its tool creates one order, no matter how often the model calls it in one run.
 // Your agent starts the server with AGENT_USER, the id of the user for whom it acts, and with
-// AGENT_RUN. It sets the same values to continue a run.
+// AGENT_RUN. It sets the same values to continue a run. It also has to pass IDEMPOTENCY_SECRET,
+// because an MCP client hands only a few of its own variables on to a server.
 import { McpServer } from '@modelcontextprotocol/sdk/server/mcp.js';
 import { StdioServerTransport } from '@modelcontextprotocol/sdk/server/stdio.js';
 import pg from 'pg';

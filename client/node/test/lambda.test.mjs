@@ -120,8 +120,8 @@ for (const pair of PAIRS) {
       const invoke = lambdaOf(pair, { atomic }, (body) => insert(pool, name).then(() => body));
       const first = await invoke(key);
       assert.deepEqual(
-        [first.summary, first.type, JSON.parse(first.text), await effects(name)],
-        ['201', 'application/json', { sku: 'A-1' }, 1],
+        [first.summary, first.type, first.text, await effects(name)],
+        ['201', 'application/json; charset=utf-8', '{"sku":"A-1"}', 1],
       );
       assert.deepEqual(await invoke(key), { ...first, summary: '201 replay' });
       assert.equal((await invoke(key, { sku: 'B-2' })).summary, '422');

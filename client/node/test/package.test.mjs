@@ -46,24 +46,24 @@ test('the hidden field of a form is its key, and its errors are pages', async ()
   }
 });
 
-test('headers of other middleware stay, and the server adds its own', async () => {
+test('headers of other middleware stay, and the package adds its own', async () => {
   const limit = (req, res, next) => {
     res.set('X-Rate-Limit', '7');
     next();
   };
   const options = { location: () => '/orders/{resource_id}' };
   const id = randomUUID();
-  const send = await serve(async (req, res) => res.status(201).json({ id, version: 3 }), { before: [express.json(), limit], options });
+  const send = await serve(async (req, res) => res.status(201).type('json').end(JSON.stringify({ id, version: 3 })), { before: [express.json(), limit], options });
   const key = newKey();
   for (const response of [await send(key), await send(key)]) {
-    const headers = ['x-rate-limit', 'location', 'etag'].map((name) => response.headers.get(name));
-    assert.deepEqual(headers, ['7', `/orders/${id}`, '"3"']);
+    const headers = ['x-rate-limit', 'location', 'cache-control', 'etag'].map((name) => response.headers.get(name));
+    assert.deepEqual(headers, ['7', `/orders/${id}`, 'no-store', null]);
   }
 });
 
-test('a weak ETag of Express is not sent, and every other one is kept', async () => {
+test('every ETag of the handler or of Express is kept', async () => {
   const ways = [
-    [(res) => res.app.set('etag', 'weak'), /^null$/],
+    [(res) => res.app.set('etag', 'weak'), /^W\/"2-/],
     [(res) => res.app.set('etag', 'strong'), /^"2-/],
     [(res) => res.app.set('etag', () => '"made"'), /^"made"$/],
     [(res) => res.set('ETag', '"given"'), /^"given"$/],

@@ -11,15 +11,12 @@ const rows = newRows();
 const elsewhere = { Location: '/elsewhere' };
 const isReplay = ({ headers }) => headers.has('idempotent-replay');
 
-test('a header that a library in another language has stored is replayed with its bytes', async () => {
+test('a header that another language has stored in a plain row is replayed with its bytes', async () => {
   const key = newKey();
-  const send = await serve((req, res) => res.status(201).set({ A: 'first', B: 'second' }).json({}));
+  const send = await serve((req, res) => res.status(201).json({}));
   await send(key);
-  await sqlRow(
-    `UPDATE idempotency_keys SET response_body =
-      replace(replace(response_body::text, 'first', '\uefe9'), 'second', '\u20ac')::jsonb WHERE key = $1`,
-    key,
-  );
+  const plain = { headers: { A: '\uefe9', B: '\u20ac' }, body: '{}' };
+  await sqlRow('UPDATE idempotency_keys SET response_body = $2 WHERE key = $1', key, plain);
   const { headers } = await send(key);
   assert.deepEqual([headers.get('a'), headers.get('b')], ['\xe9', '\xe2\x82\xac']);
 });

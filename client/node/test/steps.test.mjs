@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import Fastify from 'fastify';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';
+import { Secret } from './node_modules/pg-idempotency/src/base/sealing_format.js';
 import { errorUrl, newKey, principal, serve, sqlRow } from './support.mjs';
 
 await sqlRow(
@@ -214,12 +215,14 @@ test('a service in another language goes on with the steps', async () => {
     { inSteps: 'alone' },
   );
   await send(newKey(), { amount: 1 });
-  const { same } = await sqlRow(
-    "SELECT request_sha256 = idempotency_fingerprint('POST', '/', '{\"amount\": " +
-      "1}') AS same FROM idempotency_keys WHERE key = $1",
+  const { stored, hash } = await sqlRow(
+    `SELECT encode(request_sha256, 'hex') AS stored,
+      encode(idempotency_fingerprint('POST', '/', '{"amount": 1}'), 'hex') AS hash
+    FROM idempotency_keys WHERE key = $1`,
     key,
   );
-  assert.equal(same, true);
+  const secret = new Secret(process.env.IDEMPOTENCY_SECRET.split(',')[0]);
+  assert.equal(stored, secret.fingerprint(principal, hash));
 });
 
 test('an expired key leads to no second payment', async () => {
