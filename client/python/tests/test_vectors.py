@@ -9,8 +9,9 @@ from starlette.datastructures import Headers
 from pg_idempotency._base import keys
 from pg_idempotency._base.log import RequestLog, printable
 from pg_idempotency._exchange.messages import HandlerResponse, KeyedRequest, Route, as_page, problem
-from pg_idempotency._exchange.messages import request_members, response_facts
+from pg_idempotency._exchange.messages import facts_of_one_time_secret, request_members
 from pg_idempotency._exchange.routes import Rules
+from pg_idempotency._exchange.sealed_request import owner_of
 from pg_idempotency._fingerprint import forms
 from pg_idempotency._fingerprint.fingerprint import Request
 from pg_idempotency._own_commits.exchange import TEMPORARY_SQLSTATE
@@ -41,13 +42,18 @@ def test_derived_key(vector):
 def test_user(vector):
     assert keys.checked_user(vector["id"], LOG) == vector["user"]
     assert keys.checked_tenant(vector["tenant"], LOG) == vector["tenant"]
-    if vector["tenant"] is None:  # with one, only the server makes the principal
-        assert keys.principal_id(vector["id"]) == vector["principal"]
+    assert owner_of(vector["user"], vector["tenant"]) == vector["principal"]
 
 
 @each("keys", "guests")
 def test_guest(vector):
     assert keys.checked_guest(vector["id"], LOG) == vector["user"]
+
+
+@pytest.mark.parametrize("tenant", [[], ["shop"]])
+def test_owner_of_a_guest(tenant):
+    guest = keys.checked_guest("a session id", LOG)
+    assert owner_of(guest, *tenant or [None]) == keys.derived_key("guests", *tenant) + guest
 
 
 @each("keys", "headers")
@@ -111,7 +117,7 @@ def test_page(vector):
 @each("responses", "secrets")
 def test_secret_does_not_reach_the_server(vector):
     response = HandlerResponse(None, 201, list(vector["headers"].items()), vector["body"].encode())
-    facts = response_facts(response, has_secret=True)
+    facts = facts_of_one_time_secret(response)
     headers = {name.lower(): value for name, value in facts.members.get("headers", {}).items()}
     assert (headers, facts.body) == (vector["passed_headers"], None)
     assert facts.members.get("resource_id") == vector["resource_id"]

@@ -13,7 +13,7 @@ newest=(django djangorestframework flask fastapi 'sqlalchemy[asyncio]' psycopg2-
 
 install_into() { # FOLDER PACKAGE...
   python3 -m venv "$1"
-  "$1/bin/pip" install --quiet --disable-pip-version-check pytest hypothesis requests setuptools alembic flask-restful flask-restx gunicorn uvicorn "${@:2}"
+  "$1/bin/pip" install --quiet --disable-pip-version-check cryptography pytest hypothesis requests setuptools alembic flask-restful flask-restx gunicorn uvicorn "${@:2}"
   "$1/bin/pip" freeze | grep -iE '^(django|flask|fastapi|sqlalchemy|psycopg2?|asyncpg)(-binary)?=='
 }
 

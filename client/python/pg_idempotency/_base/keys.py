@@ -42,10 +42,13 @@ def is_empty(user_id: object) -> bool:
     return user_id is None or str(user_id) == ""
 
 
-def principal_id(user_id: object) -> str:
-    """The principal of a user. An id that is not a UUID becomes one."""
+def principal_id(user_id: object, tenant: str | None = None) -> str:
+    """The principal of a user. An id that is not a UUID, or has a tenant, becomes another UUID."""
     text = str(user_id)
-    return text.lower() if UUID.fullmatch(text) else derived_key("user", text)
+    is_uuid = UUID.fullmatch(text) is not None
+    if tenant is not None:
+        return derived_key("user", tenant, text.lower() if is_uuid else text)
+    return text.lower() if is_uuid else derived_key("user", text)
 
 
 class Guest(str):

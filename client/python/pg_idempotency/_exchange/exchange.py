@@ -24,12 +24,14 @@ from pg_idempotency._exchange.messages import EndlessStream, FrameworkResponse, 
 from pg_idempotency._exchange.messages import KeyedRequest, OwnResponse, Response, Route
 from pg_idempotency._exchange.messages import name_of_cookie, problem, request_members, response_in
 from pg_idempotency._exchange.runner import Runner
+from pg_idempotency._exchange.sealed_request import SealedRequest
 from pg_idempotency._exchange.steps import Steps
 from pg_idempotency._exchange.turns import Turns
 from pg_idempotency._fingerprint import forms
 from pg_idempotency._fingerprint.limits import BeyondLimit
 from pg_idempotency._own_commits.exchange import IN_TEST_CASE, OwnCommits
 from pg_idempotency._own_commits.outer_commit import FollowedConnections
+from pg_idempotency._store.sealing import Secrets
 from pg_idempotency._store.store import Reply, current_role
 from pg_idempotency._transaction.transaction import Database, Hook
 
@@ -97,6 +99,7 @@ class Exchange[R: FrameworkResponse]:
         route: Route,
         correlation_id: str | None,
         connections: FollowedConnections,
+        secrets: Secrets,
     ) -> None:
         self.route = route
         self.log = RequestLog(route.action, correlation_id or str(uuid.uuid4()), route.name)
@@ -105,6 +108,7 @@ class Exchange[R: FrameworkResponse]:
         self._database = database
         self._runner = runner
         self._connections = connections
+        self._secrets = secrets
         self._steps: Steps[R] | None = None
         self._own_commits: OwnCommits[R] | None = None
         self._is_responding = False
@@ -180,7 +184,8 @@ class Exchange[R: FrameworkResponse]:
             return self._refusal(busy, "request_in_progress")
         try:
             await self._runner.admit()
-            outcome = await self._run(request, functools.partial(self._call, handler))
+            sealed = self._sealed(request)
+            outcome = await self._run(sealed, functools.partial(self._call, handler))
         except Unavailable as error:
             return unavailable(self.log, error)
         except Exception as error:
@@ -190,7 +195,7 @@ class Exchange[R: FrameworkResponse]:
             _turns.end_turn(identity)
         if isinstance(outcome, Response):  # the handler was stopped
             return outcome
-        response = await self._response_to(request, outcome)
+        response = await self._response_to(request, sealed, outcome)
         if response.status >= 500:
             self.log.note_failure_of_handler(response.status)
         return response
@@ -231,8 +236,12 @@ class Exchange[R: FrameworkResponse]:
             await self._runner.query(self._connections.release)
         return await _turns.wait_for_turn(identity, self._runner, self._database.store.wait_timeout)
 
+    def _sealed(self, request: KeyedRequest) -> SealedRequest:
+        members = request_members(self.route, request, self.correlation_id)
+        return SealedRequest(request, members, self._secrets, self._database.store, self.log)
+
     async def _run(
-        self, request: KeyedRequest, handler: Handler[R]
+        self, request: SealedRequest, handler: Handler[R]
     ) -> Outcome[HandlerResponse[R]] | OwnResponse:
         """Chooses the way in which the handler runs."""
         vendor = self._database.vendor
@@ -241,27 +250,29 @@ class Exchange[R: FrameworkResponse]:
                 f"An Idempotency-Key needs PostgreSQL, and this database is {vendor}. To ignore "
                 "keys on this database, give all routes the rule exclude."
             )
-        members = request_members(self.route, request, self.correlation_id)
         if self.route.in_steps:
-            self._steps = Steps(self.handling, members)
+            self._steps = Steps(self.handling, request)
             return await self._steps.run_handler(handler)
         if not self.route.rules.atomic:
             if not self._connections.is_in_test_transaction():
-                self._own_commits = OwnCommits(self.handling, self._connections, members)
+                self._own_commits = OwnCommits(self.handling, self._connections, request)
                 return await self._own_commits.run_handler(handler)
             self.log.warn(IN_TEST_CASE)
-        return await keyed_transaction.run_handler(self.handling, members, handler)
+        return await keyed_transaction.run_handler(self.handling, request, handler)
 
     async def _response_to(
-        self, request: KeyedRequest, outcome: Outcome[HandlerResponse[R]]
+        self, request: KeyedRequest, sealed: SealedRequest, outcome: Outcome[HandlerResponse[R]]
     ) -> Response[R]:
         ending, reply = outcome.ending, outcome.reply
         if ending is Ending.COMMITTED:
             self.handling.attempt = outcome.attempt
-            if not self.handling.has_secret(outcome.attempt):
+            if self.handling.has_secret(outcome.attempt):
+                added = reply.headers
+            else:
+                added = sealed.headers_to_add(outcome.result)
                 self._warn_of_lost_cookie(outcome.result)
             await self.handling.run_hooks()
-            return outcome.result.committed(reply)
+            return outcome.result.committed(added)
         if ending is Ending.NOT_STORED:
             if outcome.runs_hooks:
                 await self.handling.run_hooks()
@@ -284,6 +295,8 @@ class Exchange[R: FrameworkResponse]:
 
     def _advise_operator(self, refusal: Reply) -> None:
         """The response tells only the client what to do."""
+        if refusal.is_under_other_secret:
+            return  # SealedRequest has logged the cause
         document = json.loads(refusal.body or b"{}")
         codes = [error["code"] for error in document.get("errors") or ()]
         if refusal.status == 401:

@@ -1,6 +1,7 @@
 """Framework-neutral requests and responses, and the arguments that describe them to PostgreSQL."""
 
 import dataclasses
+import functools
 import http.client
 import json
 import re
@@ -14,12 +15,13 @@ from pg_idempotency._exchange.routes import KeyFormat, Rules
 from pg_idempotency._fingerprint import forms
 from pg_idempotency._fingerprint.fingerprint import Request, fingerprints_of
 from pg_idempotency._fingerprint.partial_body import is_partial
-from pg_idempotency._store.store import HOLDS_BACK_OLDER, Facts, Members, Reply
+from pg_idempotency._store.store import Facts, Members, Reply
 
 SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 PROBLEM = "application/problem+json"
 STREAM_SIZE = 64 * 1024 * 1024
 STREAM_SECONDS = 30
+DOCUMENT_SIZE = 1024 * 1024  # of a JSON response that we still parse
 
 
 class Headers(Protocol):
@@ -137,6 +139,24 @@ class HandlerResponse[R: FrameworkResponse]:
     has_work_left: bool = False  # the handler can still write, such as in the rest of that stream
     is_sent: bool = False  # the client already has the beginning of that stream
 
+    @functools.cached_property
+    def joined_headers(self) -> dict[str, str]:
+        """One value for each name, in lowercase. Cookies cannot be joined, and are left out."""
+        values: dict[str, list[str]] = {}
+        for name, value in self.headers:
+            values.setdefault(name.lower(), []).append(value)
+        values.pop("set-cookie", None)
+        if not self.body:
+            values.pop("content-type", None)  # frameworks have a default
+        return {name: ", ".join(lines) for name, lines in values.items()}
+
+    @functools.cached_property
+    def document(self) -> Mapping[str, object]:
+        """The members of the body, if that is a JSON object and not too long."""
+        media_type = self.joined_headers.get("content-type", "").lower()
+        may_be_json = not media_type or "json" in media_type
+        return _members_of(self.body) if may_be_json and len(self.body) <= DOCUMENT_SIZE else {}
+
     @property
     def is_page(self) -> bool:
         types = (value for name, value in self.headers if name.lower() == "content-type")
@@ -155,10 +175,12 @@ class HandlerResponse[R: FrameworkResponse]:
     def unchanged(self) -> Response[R]:
         return Response(self.status, original=self.original)
 
-    def committed(self, reply: Reply) -> Response[R]:
-        """Puts the headers and the body of the server on top of the handler's."""
-        body = self.body if reply.body is None else reply.body
-        return Response(self.status, reply.headers, body, self.original)
+    def committed(self, added: Mapping[str, str]) -> Response[R]:
+        """Adds our headers. as_problem() may have replaced the body and its type, so we set both."""
+        headers = {name.title(): value for name, value in added.items()}
+        if media_type := self.joined_headers.get("content-type"):
+            headers["Content-Type"] = media_type
+        return Response(self.status, headers, self.body, self.original)
 
 
 # OwnResponse needs the covariance, which mypy does not infer for a dataclass.
@@ -196,7 +218,7 @@ class Response(Generic[R_co]):
                 continue  # a row of format 4 can have this for a body without a type
             if name.lower() != "set-cookie":
                 response.headers[name] = value
-            elif self.original is None:  # the handler's response has its cookies already
+            else:
                 for cookie in value:
                     add_cookie(response, cookie)
         return response
@@ -223,7 +245,12 @@ def phrase_of(status: int) -> str:
 
 
 def problem(
-    status: int, code: str, detail: str, correlation_id: str, error_url: str = "about:blank"
+    status: int,
+    code: str,
+    detail: str,
+    correlation_id: str,
+    error_url: str = "about:blank",
+    **further: str,
 ) -> OwnResponse:
     """A problem document (RFC 9457). error_url is the setting of that name."""
     document = {
@@ -232,6 +259,7 @@ def problem(
         "status": status,
         "detail": detail,
         "code": code,
+        **further,
         "correlation_id": correlation_id,
     }
     headers = {"Content-Type": PROBLEM}
@@ -290,22 +318,18 @@ class WholeBody:
 
 
 def request_members(route: Route, request: KeyedRequest, correlation_id: str) -> Members:
-    by_script = request.is_form and request.is_by_script
+    """The members for idempotency_open, except the fingerprints, which depend on a secret."""
     members = {
         "user": request.user,
         "guest": isinstance(request.user, Guest),
         "tenant": request.tenant,
         "action": route.action,
         "ttl": route.rules.ttl,
-        "fingerprint": request.fingerprint,
-        "older_fingerprints": list(request.older_fingerprints),
-        # The server replaces a script's draft instead of refusing its key, which repeats its write.
-        HOLDS_BACK_OLDER: bool(route.rules.ignored_fields) and not by_script,
         "key": _passable(request.header or ""),
         "key_format": route.key_format,
         "existing_handler": True,
         "form_keys": [_passable(key) for key in request.form_keys],
-        "by_script": by_script,
+        "by_script": request.is_form and request.is_by_script,
         "location": request.location,
         "replay_cookies": bool(route.rules.replay_cookies),
         "correlation_id": correlation_id.replace("\0", "\ufffd"),
@@ -313,20 +337,19 @@ def request_members(route: Route, request: KeyedRequest, correlation_id: str) ->
     return {name: value for name, value in members.items() if value}
 
 
-def response_facts[R: FrameworkResponse](response: HandlerResponse[R], has_secret: bool) -> Facts:
-    headers: dict[str, list[str]] = {}
-    for name, value in response.headers:
-        headers.setdefault(name.title(), []).append(value)
-    headers.pop("Set-Cookie", None)  # it can have a credential, so a rule has to name it
-    if not response.body:
-        headers.pop("Content-Type", None)  # frameworks have a default
-    else:
-        headers.setdefault("Content-Type", [""])  # or the server would take the body for JSON
-    facts = Facts({"status": response.status}, None if has_secret else response.body or None)
-    if has_secret:
-        location = {"Location": ""} if "Location" in headers else {}
-        return facts.adding(secret=True, headers=location, resource_id=_id_in(response.body))
-    return facts.adding(headers={name: ", ".join(values) for name, values in headers.items()})
+def facts_of_one_time_secret[R: FrameworkResponse](response: HandlerResponse[R]) -> Facts:
+    """Such a response does not go to the database, not even sealed."""
+    return Facts({"status": response.status}, None).adding(
+        secret=True,
+        headers={"Location": ""} if "location" in response.joined_headers else {},
+        resource_id=resource_id_in(_members_of(response.body)),
+        incomplete=response.is_incomplete,
+    )
+
+
+def resource_id_in(document: Mapping[str, object]) -> str | None:
+    resource_id = document.get("id")
+    return resource_id if isinstance(resource_id, str) and UUID.fullmatch(resource_id) else None
 
 
 def name_of_cookie(cookie: str) -> str:
@@ -338,11 +361,11 @@ def _passable(key: str) -> str:
     return re.sub("[^\x01-\x7f]", "\ufffd", key)
 
 
-def _id_in(body: bytes) -> str | None:
-    """The id of a resource whose response does not go to the database."""
+def _members_of(body: bytes) -> Mapping[str, object]:
+    if not re.match(rb"\s*\{", body):  # saves parsing a long array
+        return {}
     try:
-        document = json.loads(body)
+        members: Mapping[str, object] = json.loads(body)
     except ValueError, RecursionError:
-        return None
-    resource_id = document.get("id") if isinstance(document, dict) else None
-    return resource_id if isinstance(resource_id, str) and UUID.fullmatch(resource_id) else None
+        return {}
+    return members

@@ -12,7 +12,8 @@ from pg_idempotency._exchange.keyed_transaction import KeyedTransaction
 from pg_idempotency._exchange.messages import FrameworkResponse, HandlerResponse, OwnResponse
 from pg_idempotency._exchange.messages import response_in
 from pg_idempotency._exchange.runner import Runner
-from pg_idempotency._store.store import Facts, Members
+from pg_idempotency._exchange.sealed_request import SealedRequest
+from pg_idempotency._store.store import Facts
 from pg_idempotency._transaction.transaction import State
 
 # The Steps object and the attempt of the step that the current code runs in, or None.
@@ -27,7 +28,7 @@ class Stopped(Exception):
 class Steps[R: FrameworkResponse]:
     """The steps of one request. Between two steps, the handler has no transaction."""
 
-    def __init__(self, handling: Handling[R], request: Members) -> None:
+    def __init__(self, handling: Handling[R], request: SealedRequest) -> None:
         self._handling = handling
         self._database = handling.database
         self._log = handling.log
@@ -95,11 +96,10 @@ class Steps[R: FrameworkResponse]:
                 raise
             finally:
                 _running.reset(token)
-            return Facts({}, attempt.result)
+            return self._request.facts_of_step(name, attempt.result)
 
-        members = {**self._request, "step": name}
         transaction: KeyedTransaction[bytes]
-        transaction = KeyedTransaction(self._database, runner, log, members)
+        transaction = KeyedTransaction(self._database, runner, log, self._request, step=name)
         try:
             outcome = await transaction.run(operation)
             result = await self._result_of(outcome, runner, log)
@@ -127,7 +127,8 @@ class Steps[R: FrameworkResponse]:
 
         async def operation(attempt: Attempt[HandlerResponse[R]]) -> Facts:
             attempt.hooks, attempt.has_secret = outside.hooks, outside.has_secret
-            return self._handling.finish(attempt, response).adding(has_effect=self._has_effect)
+            facts = self._handling.finish(self._request, attempt, response)
+            return facts.adding(has_effect=self._has_effect)
 
         await self._handling.runner.query(self._database.discard_open_work)
         return await self._transaction_of_request().run(operation)
@@ -174,7 +175,7 @@ class Steps[R: FrameworkResponse]:
             attempt.hooks.move_to(outer.hooks)
         else:
             await attempt.hooks.run(runner, log)
-        return json.loads(reply.body or attempt.result or b"null")
+        return json.loads(outcome.result if outcome.has_committed else reply.body or b"null")
 
     def _stop(self, log: RequestLog, refusal: OwnResponse) -> Stopped:
         self.refusal = self.refusal or refusal

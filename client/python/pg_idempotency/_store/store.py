@@ -17,6 +17,7 @@ Members = dict[str, Any]
 Query = Callable[[str, Mapping[str, object]], Sequence[Sequence[Any]]]
 
 NEEDED_VERSION = "2.0"
+OTHER_SECRET = "other_secret"  # the reason of a 409 for a key that we cannot read
 
 # An installation that is too old can lack idempotency_open, and still tell us its version.
 FIND_SCHEMA = """
@@ -60,9 +61,6 @@ BODY = "CAST(:body AS bytea)"
 BODY_AFTER_LOCK_TIMEOUT = f"""CASE
   WHEN pg_catalog.set_config('lock_timeout', '{{:.0f}}ms', true) IS NOT NULL THEN {BODY} END"""
 SHORT_LOCK_TIMEOUT = "pg_catalog.set_config('lock_timeout', '200ms', true) IS NOT NULL"
-
-# A member of a request that only _open_with reads. The server does not get it.
-HOLDS_BACK_OLDER = "holds_back_older"
 
 MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
 INSUFFICIENT_PRIVILEGE = "42501"
@@ -109,11 +107,27 @@ class Reply:
     @property
     def problem_code(self) -> str | None:
         """The code of the refusal that the server has made, if it has made one."""
+        return self._problem.get("code")
+
+    @property
+    def is_under_other_secret(self) -> bool:
+        return self._problem.get("reason") == OTHER_SECRET
+
+    @property
+    def stored_fingerprint(self) -> str | None:
+        """That of the key's row, if open has refused the key because it has another secret."""
+        if self.next != "send" or self.claim is None:
+            return None
+        fingerprint: str | None = json.loads(self.claim).get("fingerprint")
+        return fingerprint
+
+    @property
+    def _problem(self) -> Mapping[str, str]:
         is_refusal = self.next in ("send", "wait", "watch") and self.status is not None
         if not is_refusal or "Idempotent-Replay" in self.headers:
-            return None
-        code: str | None = json.loads(self.body or b"{}").get("code")
-        return code
+            return {}
+        document: Mapping[str, str] = json.loads(self.body or b"{}")
+        return document
 
 
 @dataclasses.dataclass(frozen=True)
@@ -159,14 +173,15 @@ class Store:
         with self._needing_installation():
             functions = self._found_functions(query)
             statement = OPEN.format(schema=functions.schema)
-            reply = _open_with(query, statement, request, previous=previous and _argument(previous))
+            values = {"request": _argument(request), "previous": previous and _argument(previous)}
+            reply = _reply_of(*query(statement, values)[0])
         return dataclasses.replace(reply, checks=functions.checks)
 
     def claim(self, query: Query, request: Members) -> Reply:
         """Opens a request with own commits."""
         with self._needing_installation():
             statement = CLAIM.format(schema=self._found_functions(query).schema)
-            return _open_with(query, statement, request)
+            return _reply_of(*query(statement, {"request": _argument(request)})[0])
 
     def marks_of(self, claim: str) -> Marks:
         members = json.loads(claim)
@@ -244,31 +259,11 @@ def current_role(query: Query) -> str:
     return str(query(ROLE, {})[0][0])
 
 
-def _open_with(query: Query, statement: str, request: Members, **values: object) -> Reply:
-    """Calls idempotency_open, and calls it again if it may need the older fingerprints.
-
-    Those cover a route's ignored fields, so they could reveal a card number in PostgreSQL's log.
-    """
-
-    def call(members: Members) -> Reply:
-        return _reply_of(*query(statement, {"request": _argument(members), **values})[0])
-
-    members = dict(request)
-    older = members.pop("older_fingerprints", []) if members.pop(HOLDS_BACK_OLDER, False) else []
-    reply = call(members)
-    return call({**members, "older_fingerprints": older}) if older and _is_reuse(reply) else reply
-
-
 def _argument(value: Members | str) -> str:
     """Writes members or a JSON text in bytea's escape format, which is ASCII and stays readable."""
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     utf_8 = text.encode(errors="backslashreplace")
     return re.sub(rb"[\\\x80-\xff]", lambda byte: b"\\%o" % ord(byte[0]), utf_8).decode()
-
-
-def _is_reuse(reply: Reply) -> bool:
-    """Whether the key belongs to another request. The status of that problem is a setting."""
-    return reply.problem_code == "idempotency_key_reuse"
 
 
 def _version_in(query: Query, schema: str) -> str:

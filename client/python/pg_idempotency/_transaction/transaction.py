@@ -126,11 +126,12 @@ class Transaction(abc.ABC):
         """Rolls back unless there was a commit, and gives the connection back. It never fails."""
 
     def open(self, request: Members, previous: str | None) -> Reply:
+        """After the reply send, you can call it again in the same transaction."""
         self.is_step = "step" in request
         self._timeout = self._store.database_timeout
         with self._discarding_read_only(), self._own_statements():
-            driver = self._connect()
-            self.guard = Guard(driver, self._prefix)
+            if self.guard is None:
+                self.guard = Guard(self._connect(), self._prefix)
             reply = self._store.open(self._with_deadline(may_wait=True), request, previous)
         self.guard.expect_deferrable_constraints(reply.has_deferrable_constraints, reply.checks)
         return reply
