@@ -19,6 +19,12 @@ class VectorsTest < RequestTest
     end
   end
 
+  def test_the_owners_of_sealed_rows
+    assert_vectors('keys', 'users', 'principal') do |vector|
+      Internal::Keys.owner(user: vector['user'], tenant: vector['tenant'])
+    end
+  end
+
   def test_the_ids_of_guests
     assert_vectors('keys', 'guests', 'user') do |vector|
       app = rack_app(guest: ->(_env) { vector['id'] })
@@ -54,8 +60,6 @@ class VectorsTest < RequestTest
 
   def test_problems
     vectors('responses', 'problems').each do |vector|
-      next if vector['code'] == 'outcome_unknown' # the gem leaves a request without a key alone
-
       status, headers, body = Internal::Response.problem(vector['code'].to_sym, 'id').to_a
       assert_equal vector.values_at('status', 'retry_after'), [status, headers['Retry-After']]
       assert_equal vector.slice('code', 'status', 'title'),
@@ -73,9 +77,9 @@ class VectorsTest < RequestTest
     vectors('responses', 'secrets').each do |vector|
       response = Internal::Response.new(201, vector['headers'], vector['body'])
       response.secret = true
-      passed = [response.facts[:headers].transform_keys(&:downcase), response.facts[:resource_id],
-                response.content]
-      assert_equal [vector['passed_headers'], vector['resource_id'], nil], passed, vector['name']
+      facts = response.facts('POST /orders')
+      passed = [facts[:headers].transform_keys(&:downcase), facts[:resource_id], response.storable?]
+      assert_equal [vector['passed_headers'], vector['resource_id'], false], passed, vector['name']
     end
   end
 

@@ -5,8 +5,7 @@ class PgIdempotency
   # The callbacks that are declared before `idempotent` also run for a replay, so their headers,
   # such as a renewed token, are not stored.
   class EarlierHeaders
-    # These headers are stored whoever has set them, because they describe the body, and the server
-    # would otherwise put its own in their place.
+    # These headers are stored whoever has set them, because they describe the body.
     OF_THE_BODY = /\A(?:content-(?:type|encoding|disposition)|cache-control|etag|location)\z/i
 
     # Create the object just before the handler runs.
@@ -20,14 +19,9 @@ class PgIdempotency
       @after_handler = snapshot
     end
 
-    # Returns the headers that do not belong to the handler. Rails' default headers count as the
-    # handler's, because the server does not keep the exact bytes of JSON whose only header is its
-    # type.
+    # Returns the headers that do not belong to the handler.
     def among(headers)
-      defaults = @controller.class.make_response!(@controller.request).headers
-      headers.select do |name, value|
-        !OF_THE_BODY.match?(name) && defaults[name] != value && set_outside?(name, value)
-      end
+      headers.select { |name, value| !OF_THE_BODY.match?(name) && set_outside?(name, value) }
     end
 
     private

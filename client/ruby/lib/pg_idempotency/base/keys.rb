@@ -29,6 +29,15 @@ class PgIdempotency
     # The id of a guest can be a credential, so the server gets only its hash.
     def guest(guest_id) = Digest::SHA256.hexdigest(guest_id)
 
+    # The principal, as PostgreSQL derives it from these members of idempotency_open. Guests share a
+    # principal, so we add their own id.
+    def owner(user:, tenant: nil, guest: false)
+      return derived('guests', *tenant) + user if guest
+      return derived('user', *tenant, user) unless UUID.match?(user)
+
+      tenant ? derived('user', tenant, user.downcase) : user.downcase
+    end
+
     # JSON in PostgreSQL cannot hold NUL or arbitrary bytes, so NUL and bytes above ASCII become the
     # replacement character. The server then refuses the key.
     def passable(key) = key.b.gsub(/[^\x01-\x7f]/n, "\uFFFD".b).force_encoding(Encoding::UTF_8)

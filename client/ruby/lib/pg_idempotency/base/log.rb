@@ -27,6 +27,8 @@ class PgIdempotency
       %("#{text.gsub(/["\\]/) { |character| "\\#{character}" }}")
     end
 
+    def self.logger = ActiveRecord::Base.logger || Logger.new($stderr)
+
     def initialize(env)
       @env = env
     end
@@ -71,6 +73,6 @@ class PgIdempotency
     end
 
     def shortened(name) = Log.printable(name)[0, ROUTE_LENGTH_MAX]
-    def logger = ActiveRecord::Base.logger || Logger.new($stderr)
+    def logger = Log.logger
   end
 end

@@ -14,6 +14,7 @@ require 'pg_idempotency/http/request'
 require 'pg_idempotency/http/response'
 require 'pg_idempotency/own_commits/own_commits'
 require 'pg_idempotency/store/lease'
+require 'pg_idempotency/store/sealed_request'
 
 class PgIdempotency
   class Exchange
@@ -185,9 +186,9 @@ class PgIdempotency
 
     def in_one_transaction(user)
       or_problem do |store|
-        members = members_for(user)
-        keyed = KeyedTransaction.new(store, @lease, members, @events, @log)
-        turn = members.values_at(:tenant, :guest, :user, :key, :form_keys)
+        request = sealed_request(user, store)
+        keyed = KeyedTransaction.new(store, @lease, request, @events, @log)
+        turn = request.members.values_at(:tenant, :guest, :user, :key, :form_keys)
         store.turns.take(turn) { response_to(keyed.run_handler(handler)) }
       end
     end
@@ -198,7 +199,7 @@ class PgIdempotency
       own_commits = nil
       problem = or_problem do |store|
         own_commits = OwnCommits.new(store, @lease, handler, @events, @log)
-        own_commits.claim(members_for(user))
+        own_commits.claim(sealed_request(user, store))
         nil
       end
       return problem if problem
@@ -230,7 +231,7 @@ class PgIdempotency
       case outcome.kind
       when :committed, :found_committed
         handler.stored(outcome.result)
-        outcome.result.amend(outcome.reply)
+        outcome.result.as_stored(outcome.reply)
       when :not_stored then outcome.result.tap { |response| response.not_stored = true }
       when :replaced then in_place_of_handler(Response.of(outcome.reply))
       end
@@ -248,6 +249,10 @@ class PgIdempotency
                                   error_url: store.error_url, detail: detail)
       @events.report(:refused, status: response.status, detail: code.to_s)
       in_place_of_handler(response)
+    end
+
+    def sealed_request(user, store)
+      SealedRequest.new(members_for(user), @options.secrets, store, @log)
     end
 
     def members_for(user)
@@ -292,6 +297,8 @@ class PgIdempotency
 
     # The response tells the client what to do, and the log tells the operator.
     def log_remedy(response)
+      return if response.other_secret? # SealedRequest has logged the cause
+
       @log.warn(WRONG_FORMAT) if response.needs_uuid?
       @log.warn(UNKNOWN_OUTCOME) if !atomic? && response.problem_code == 'outcome_unknown'
     end

@@ -50,11 +50,12 @@ class PgIdempotency
     # An attempt whose COMMIT had no reply.
     Doubt = Struct.new(:claim, :result, :hooks, keyword_init: true)
 
-    # request has the members for idempotency_open.
-    def initialize(store, lease, request, events, log)
+    # request is a SealedRequest, and step the name of a step.
+    def initialize(store, lease, request, events, log, step: nil)
       @store = store
       @lease = lease
       @request = request
+      @step = step
       @events = events
       @log = log
       @objection = nil # the reason why the work cannot run again
@@ -75,7 +76,7 @@ class PgIdempotency
     end
 
     def for_step(name)
-      KeyedTransaction.new(@store, @lease, @request.merge(step: name), @events.of_step(name), @log)
+      KeyedTransaction.new(@store, @lease, @request, @events.of_step(name), @log, step: name)
     end
 
     # The block gets the Transaction and the claim, and returns a Response or a Steps::Result. It
@@ -144,7 +145,7 @@ class PgIdempotency
     def in_one_piece(&block) = Thread.handle_interrupt(Object => :on_blocking, &block)
 
     def follow(transaction, &work)
-      reply = transaction.open(@store, @request, @doubt&.claim)
+      reply = transaction.open(@store, @request, @step, @doubt&.claim)
       case reply.next
       when 'run' then run_and_close(transaction, reply.claim, &work)
       when 'committed' then Outcome.of(reply, @doubt.result)
@@ -162,17 +163,18 @@ class PgIdempotency
       return Outcome.new(kind: :left, result: result) if transaction.state == :left
       return Outcome.new(kind: :not_stored, result: result) if result.unrouted?
 
-      Outcome.of(close(transaction, claim, result), result)
+      # A step gets a replay here if a concurrent retry has finished the request.
+      Outcome.of(@request.unsealed(close(transaction, claim, result)), result)
     end
 
     def close(transaction, claim, result)
-      facts = result.facts
+      facts, body = arguments_for(result)
       facts[:sqlstates] = transaction.sqlstates if transaction.sqlstates.any?
       if result.error?
-        transaction.undo_and_close(@store.close(claim, facts.merge(undone: true), result.content))
+        transaction.undo_and_close(@store.close(claim, facts.merge(undone: true), body))
       else
         facts[:has_effect] = true if transaction.hooks.any?
-        transaction.close(@store.close(claim, facts, result.content))
+        transaction.close(@store.close(claim, facts, body))
       end
     rescue PG::Error => e
       if transaction.state == :in_doubt
@@ -183,6 +185,10 @@ class PgIdempotency
     ensure
       is_interrupted = transaction.state == :in_doubt && @doubt.nil?
       @log.error(HOOKS_LOST) if is_interrupted && transaction.hooks.any?
+    end
+
+    def arguments_for(result)
+      @step ? @request.arguments_for_step(@step, result.content) : @request.arguments_for(result)
     end
 
     # The connection goes back to the pool before any hook runs.
@@ -212,7 +218,7 @@ class PgIdempotency
       Outcome.new(kind: :again, error: error)
     end
 
-    def remedy_for_time_limit = @request[:step] ? WAIT_BETWEEN_STEPS : Limits::OWN_COMMITS
+    def remedy_for_time_limit = @step ? WAIT_BETWEEN_STEPS : Limits::OWN_COMMITS
 
     # Pauses before the next attempt. If the work cannot run again, an attempt is still needed after
     # a COMMIT without a reply, only to ask for that COMMIT's outcome.

@@ -6,6 +6,10 @@
 #   atomic                     true runs a handler in one transaction; a route's rule overrides it
 #   key_format                 :uuidv7, :uuid or :text; by default any text is a key, unless the
 #                              database's setting key_format chooses a format
+#   secret                     encrypts the stored responses, by default IDEMPOTENCY_SECRET from the
+#                              environment; one string, with commas between secrets of at least 32
+#                              bytes. secret_key_base follows in that list. The first secret seals
+#                              new keys, and all of them replay
 #   header                     the name of the header with the key, by default Idempotency-Key
 #   connection_class           the class that calls connects_to for the database with the keys
 #   database_timeout           the seconds that the gem waits for the reply to one of its own
@@ -18,8 +22,10 @@
 #   action                     a function that names the operation, by default its method and path
 #   on_event                   gets each Event of a keyed request: kind, action, status, error
 #                              and detail
+require 'pg_idempotency/base/log'
 require 'pg_idempotency/exchange/routes'
 require 'pg_idempotency/fingerprint/body_limits'
+require 'pg_idempotency/store/sealing'
 
 class PgIdempotency
   KEY_FORMATS = %w[uuidv7 uuid text].freeze
@@ -27,12 +33,12 @@ class PgIdempotency
 
   Options = Struct.new(:principal, :guest, :tenant, :connection_class, :create_principals, :action,
                        :on_event, :routes, :header, :atomic, :key_format, :database_timeout,
-                       :max_body_values, keyword_init: true) do
+                       :max_body_values, :secrets, keyword_init: true) do
     # Raises an ArgumentError if an option is missing, unknown or invalid.
     def self.of(principal:, guest: nil, tenant: nil, connection_class: 'ActiveRecord::Base',
                 create_principals: true, action: nil, on_event: nil, routes: {},
                 header: 'Idempotency-Key', key_format: nil, atomic: false, database_timeout: UNSET,
-                max_body_values: BodyLimits::DEFAULT)
+                max_body_values: BodyLimits::DEFAULT, secret: nil)
       unless header.is_a?(String) && header.match?(/\A[\w-]+\z/)
         raise ArgumentError, "header: #{header.inspect} is not the name of a header"
       end
@@ -48,7 +54,17 @@ class PgIdempotency
           create_principals: create_principals, action: action, on_event: on_event,
           routes: routes.respond_to?(:call) ? routes : Routes.new(routes), header: header,
           atomic: atomic, key_format: key_format&.to_s,
-          database_timeout: seconds_of(database_timeout), max_body_values: max_body_values)
+          database_timeout: seconds_of(database_timeout), max_body_values: max_body_values,
+          secrets: secrets_of(secret))
+    end
+
+    # A missing secret is only logged, because builds and migrations load the application too.
+    def self.secrets_of(secret)
+      raise ArgumentError, 'secret has to be a string' unless secret.nil? || secret.is_a?(String)
+
+      secrets = Sealing::Secrets.new(secret)
+      Log.logger.error(Sealing::Secrets::HOW_TO_SET) if secrets.missing?
+      secrets
     end
 
     def self.seconds_of(timeout)
@@ -57,7 +73,7 @@ class PgIdempotency
 
       raise ArgumentError, 'database_timeout has to be a positive number of seconds'
     end
-    private_class_method :seconds_of
+    private_class_method :secrets_of, :seconds_of
 
     def model = Object.const_get(connection_class.to_s)
     def pool = model.connection_pool

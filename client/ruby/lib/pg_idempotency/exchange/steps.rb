@@ -28,7 +28,6 @@ class PgIdempotency
       end
 
       def status = 200
-      def facts = {}
       def error? = false
       def unrouted? = false
     end
@@ -115,7 +114,7 @@ class PgIdempotency
     def value_of(outcome)
       reply = outcome.reply
       stop(Refusal.new(reply)) if %i[replaced not_stored].include?(outcome.kind)
-      return outcome.result.value if reply.body.nil? && outcome.kind != :skipped
+      return outcome.result.value unless outcome.kind == :skipped
 
       JSON.parse(Driver.text(reply.body) || 'null')
     end

@@ -15,8 +15,7 @@ class PgIdempotency
 
     # The response can be ours or that of Rails. Without a response, only the jar counts.
     def all(env, response)
-      headers = [response && response.headers['Set-Cookie'], Compat.cookies_of_jar(env)]
-      headers.flatten.compact.flat_map { |header| HeaderText.encode(header).split("\n") }
+      HeaderText.lines_of([response && response.headers['Set-Cookie'], Compat.cookies_of_jar(env)])
     end
 
     def names(env, response) = all(env, response).map { |line| name_of(line) }

@@ -1,28 +1,32 @@
-# Encodes header values for storage, because they can have any bytes, but JSON has to be UTF-8.
+# Gives the values of stored headers their bytes, and an encoding that HTTP servers can send.
 class PgIdempotency
-  # UTF-8 is stored as it is. In any other value, the bytes above ASCII become the characters for
-  # private use from U+EF80 to U+EFFF, as in the C++ library.
   module HeaderText
     OFFSET = 0xEF00
     STAND_IN = /[\uEF80-\uEFFF]/
 
     module_function
 
-    def encode(value)
-      text = value.to_s.dup.force_encoding(Encoding::UTF_8)
-      is_plain = text.valid_encoding? && !STAND_IN.match?(text)
-      text = text.bytes.map { |byte| byte < 0x80 ? byte : OFFSET + byte }.pack('U*') unless is_plain
-      text.tr("\0", "\uFFFD")
-    end
-
-    # Each value is a string or an array. If any value is not UTF-8, all values become binary
-    # strings, because Puma cannot join binary and UTF-8 strings.
+    # Takes the headers of a row that is not sealed. Its JSON has to be UTF-8, so in any other value
+    # the characters for private use from U+EF80 to U+EFFF stand for the bytes above ASCII.
     def decode(headers)
       return headers if headers.values.flatten.none?(STAND_IN)
 
-      headers.transform_values do |value|
-        value.is_a?(Array) ? value.map { |text| bytes_of(text) } : bytes_of(value)
-      end
+      map_values(headers) { |text| bytes_of(text) }
+    end
+
+    # Takes binary values. They become UTF-8 only if all of them are, because Puma cannot join
+    # binary and UTF-8 strings.
+    def joinable(headers)
+      texts = map_values(headers) { |bytes| bytes.dup.force_encoding(Encoding::UTF_8) }
+      texts.values.flatten.all?(&:valid_encoding?) ? texts : headers
+    end
+
+    # Rack has several headers of one name as lines or as an array. Returns the bytes of each.
+    def lines_of(value) = Array(value).flatten.compact.flat_map { |text| text.to_s.b.split("\n") }
+
+    # Each value is a string or an array.
+    def map_values(headers, &block)
+      headers.transform_values { |value| value.is_a?(Array) ? value.map(&block) : yield(value) }
     end
 
     def bytes_of(text)

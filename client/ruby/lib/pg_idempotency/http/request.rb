@@ -47,25 +47,21 @@ class PgIdempotency
         Request.text(@env['HTTP_CORRELATION_ID'] || Compat.request_id(@env) || SecureRandom.uuid)
     end
 
-    # The members for Store.open_with that come from the client. Raises TooLarge.
+    # The members for a SealedRequest that come from the client. Raises TooLarge.
     def members(ignored_fields)
       raise TooLarge if too_long?
       raise CONSUMED if consumed?
 
       copy_input(limit: Input::LENGTH_MAX)
       keys = form_keys.map { |key| Keys.passable(key) }
-      fingerprint, *older = fingerprints(ignored_fields)
-      by_script = keys.any? && Form.by_script?(@env)
+      hashes = fingerprints(ignored_fields)
       @is_partial = misses_bytes?
       @body = nil # the handler needs the memory
       @env['rack.input']&.rewind
       { key: header_key && Keys.passable(header_key),
         form_keys: keys.presence,
-        by_script: (true if by_script),
-        fingerprint: fingerprint,
-        older_fingerprints: older.presence,
-        # The server replaces a script's draft instead of refusing its key, which repeats its write.
-        holds_back_older: (true if ignored_fields.present? && older.any? && !by_script),
+        by_script: (true if keys.any? && Form.by_script?(@env)),
+        hashes: hashes,
         correlation_id: correlation_id }
     end
 

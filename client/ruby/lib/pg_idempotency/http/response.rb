@@ -5,14 +5,15 @@ require 'pg_idempotency/base/compat'
 require 'pg_idempotency/base/keys'
 require 'pg_idempotency/http/chunks'
 require 'pg_idempotency/http/header_text'
+require 'pg_idempotency/http/stand_ins'
 
 class PgIdempotency
   # A Rack response whose body is complete.
   class Response
     Problem = Struct.new(:status, :title, :detail, :headers)
 
-    # The problem responses that the gem writes itself, because PostgreSQL is unavailable or has not
-    # been asked.
+    # The problem responses that the gem writes itself, because PostgreSQL is unavailable, has not
+    # been asked, or cannot tell.
     PROBLEMS = {
       request_in_progress: Problem.new(
         409, 'Conflict', 'A request with this Idempotency-Key is still running. Retry later.',
@@ -20,6 +21,12 @@ class PgIdempotency
       ),
       unknown_principal: Problem.new(
         401, 'Unauthorized', 'The principal of this request does not exist.', {}
+      ),
+      outcome_unknown: Problem.new(
+        409, 'Conflict',
+        'This server cannot read the first request with this Idempotency-Key. Check its result ' \
+        'before you send a new key.',
+        {}
       ),
       content_too_large: Problem.new(
         413, 'Content Too Large',
@@ -32,10 +39,15 @@ class PgIdempotency
       )
     }.freeze
     PROBLEM_TYPE = 'application/problem+json'.freeze
-    PAGE_TYPE = %r{\A\s*(?:text/html|application/xhtml)}i
+    OTHER_SECRET = 'other_secret'.freeze # the reason of a 409 for a key that we cannot read
     FORM_TYPES = %w[text/html text/vnd.turbo-stream.html].freeze
-    # A cookie can be a credential, and Rack's own headers speak to the HTTP server.
-    NOT_STORED = /\A(?:set-cookie\z|rack\.)/i
+    # These headers describe one connection, one browser or one moment, and Rack's own headers speak
+    # to the HTTP server.
+    NOT_STORED = /\A(?:connection|content-length|correlation-id|date|keep-alive|retry-after|server
+                   |set-cookie|trailer|transfer-encoding|upgrade|x-powered-by|(?:x-)?ratelimit.*
+                   |rack\..*)\z/x
+    NO_STORE = 'no-store'.freeze
+    DOCUMENT_SIZE_MAX = 1024 * 1024 # of a JSON body in which we look for an id or a code
     HIJACKED = 'writes its response to the socket, so a retry could not get it. Give the route ' \
                'the rule atomic: false or exclude.'.freeze
 
@@ -98,11 +110,11 @@ class PgIdempotency
 
     def self.of(reply) = new(reply.status, {}, ''.b).amend(reply)
 
-    def self.problem(code, correlation_id, error_url: 'about:blank', detail: nil)
+    def self.problem(code, correlation_id, error_url: 'about:blank', detail: nil, reason: nil)
       problem = PROBLEMS.fetch(code)
       document = { type: error_url.gsub('{code}', code.to_s), title: problem.title,
                    status: problem.status, detail: detail || problem.detail, code: code,
-                   correlation_id: correlation_id }
+                   reason: reason, correlation_id: correlation_id }.compact
       new(problem.status, problem.headers, ''.b).replace(JSON.generate(document), PROBLEM_TYPE)
     end
 
@@ -155,23 +167,42 @@ class PgIdempotency
     # Whether the application will write the body to the socket itself.
     def hijacked? = headers.key?('rack.hijack')
 
-    # The argument response of idempotency_close.
-    def facts
+    # Whether the server may get the headers and the body, once they are sealed.
+    def storable? = !@secret && !@incomplete
+
+    # Whether the handler passes on the request_in_progress of another service, which is not final.
+    def in_progress? = status == 409 && small_json? && member('code') == 'request_in_progress'
+
+    # The argument response of idempotency_close, for a request with this action.
+    def facts(action)
       facts = if @secret
                 facts_without_secret
               else
-                { headers: with_stored_type(header_lists), cookies: @cookies.presence }
+                { headers: stand_ins(action), resource_id: (resource_id if small_json?) }
               end
       flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete }
       facts.merge(flags.select { |_name, is_set| is_set }, { status: status }).compact
     end
 
-    # The argument body of idempotency_close.
-    def content = @secret || @incomplete ? nil : @body
+    # The headers and the body that a retry gets. The headers are pairs, with names in lowercase.
+    def replayed_parts
+      own = headers.to_h { |name, value| [name.downcase, HeaderText.lines_of(value).join(', ')] }
+      own['cache-control'] ||= NO_STORE
+      pairs = own.reject { |name, _value| NOT_STORED.match?(name) }.to_a
+      [pairs + @cookies.map { |cookie| ['set-cookie', cookie] }, @body]
+    end
+
+    # Adds the headers that the client gets with a stored response. reply is that of the close.
+    def as_stored(reply)
+      return amend(reply) if @secret
+
+      headers['Cache-Control'] ||= NO_STORE
+      replace(@body)
+    end
 
     # Applies the headers and the body of the server's reply to this response.
     def amend(reply)
-      HeaderText.decode(reply.headers).each do |name, value|
+      reply.headers.each do |name, value|
         # A row of format 4 can have this for a body without a type.
         next if name == 'Content-Type' && value.empty?
 
@@ -196,6 +227,8 @@ class PgIdempotency
       member('code') if headers['Content-Type'] == PROBLEM_TYPE && !headers['Idempotent-Replay']
     end
 
+    def other_secret? = !problem_code.nil? && member('reason') == OTHER_SECRET
+
     # Whether the server has refused a key that the format text might accept.
     def needs_uuid?
       return false unless status == 400 && problem_code
@@ -213,34 +246,35 @@ class PgIdempotency
 
     private
 
-    # Rack has several headers of one name as lines or as an array.
-    def header_lists
-      headers.reject { |name, _value| NOT_STORED.match?(name) }.transform_values do |value|
-        Array(value).flat_map { |text| HeaderText.encode(text).split("\n") }
-      end
-    end
-
-    # The server takes a body without a Content-Type for JSON, so such a body gets an empty type.
-    # And an empty body loses the type of a page, which Rails gives to "head :conflict", because the
-    # server would not store that page.
-    def with_stored_type(lists)
-      type = headers['Content-Type'].to_s.b
-      others = lists.reject { |name, _values| name.casecmp?('Content-Type') }
-      return PAGE_TYPE.match?(type) ? others : lists if @body.empty?
-
-      type.empty? ? others.merge('Content-Type' => ['']) : lists
+    # An empty body is no page, although Rails gives that type to "head :conflict". The server would
+    # not store such a page.
+    def stand_ins(action)
+      type = @body.empty? ? '' : StandIns.content_type(headers['Content-Type'])
+      location = headers['Location'] if status.between?(300, 399)
+      { 'Content-Type' => type, 'Location' => location && StandIns.location(location, action) }
+        .compact
     end
 
     def facts_without_secret
-      id = member('id')
       { secret: true,
         headers: headers['Location'] ? { 'Location' => '' } : {},
-        resource_id: (id if !error? && id.is_a?(String) && Keys::UUID.match?(id.b)) }
+        resource_id: (resource_id unless error?) }
+    end
+
+    def small_json?
+      type = headers['Content-Type'].to_s.b.downcase
+      size <= DOCUMENT_SIZE_MAX && (type.empty? || type.include?('json'))
+    end
+
+    def resource_id
+      id = member('id')
+      id if id.is_a?(String) && Keys::UUID.match?(id.b)
     end
 
     def member(name)
-      document = JSON.parse(@body.dup)
-      document[name] if document.is_a?(Hash)
+      return unless @body.b.match?(/\A\s*\{/) # saves parsing a long array
+
+      JSON.parse(@body.dup)[name]
     rescue JSON::ParserError, EncodingError
       nil
     end

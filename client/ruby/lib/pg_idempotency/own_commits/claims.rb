@@ -32,13 +32,14 @@ class PgIdempotency
         @is_in_doubt = false # whether the key may be ours, although we have no reply that says so
       end
 
-      # Returns the last reply of idempotency_open, and the key if the handler has to run.
+      # Returns the last reply of idempotency_open, and the key if the handler has to run. request
+      # is a SealedRequest.
       def open(request)
-        @request = request
+        @members = request.members
         # We ask before we open, because the attempt can end while the reply is on its way.
-        @has_met_attempt_here = SLOW_ATTEMPTS.running?(request)
+        @has_met_attempt_here = SLOW_ATTEMPTS.running?(@members)
         key = nil
-        reply = Store.open_with(request.merge(attempt: SecureRandom.uuid)) do |members|
+        reply = request.open(attempt: SecureRandom.uuid) do |members|
           last, key = open_and_wait(@store.open(members, nil))
           last
         end
@@ -114,7 +115,7 @@ class PgIdempotency
         milliseconds = JSON.parse(reply.body)['age_ms'] # missing after a minute
         return false if milliseconds.nil? || past_deadline?
 
-        @has_met_attempt_here ||= SLOW_ATTEMPTS.running?(@request)
+        @has_met_attempt_here ||= SLOW_ATTEMPTS.running?(@members)
         @has_met_attempt_here || SLOW_ATTEMPTS.try_wait(milliseconds / 1000.0)
       end
 

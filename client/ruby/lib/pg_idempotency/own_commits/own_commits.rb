@@ -61,8 +61,8 @@ class PgIdempotency
       @status_without_response = 500
     end
 
-    # request has the members for idempotency_open. Raises Turns::TimedOut if another attempt keeps
-    # the key for too long.
+    # request is a SealedRequest. Raises Turns::TimedOut if another attempt keeps the key for too
+    # long.
     def claim(request)
       OwnCommits.install
       @request = request
@@ -71,12 +71,12 @@ class PgIdempotency
       return unless key
 
       @attempt = Attempt.new(key, @lease.deadline, @events, @log)
-      @unknown_outcome = UnknownOutcome.new(request, key.claim, @events, @log)
+      @unknown_outcome = UnknownOutcome.new(request.members, key.claim, @events, @log)
     end
 
     # Call respond after claim. Returns an Outcome, or raises the exception of the handler.
     def respond
-      return SLOW_ATTEMPTS.running(@request) { run_handler } if @attempt
+      return SLOW_ATTEMPTS.running(@request.members) { run_handler } if @attempt
 
       @events.report_reply(@reply)
       Outcome.new(:replaced, Response.of(@reply))
@@ -172,7 +172,7 @@ class PgIdempotency
       response.temporary = true if response.unrouted? && response.error?
       response.effect = true if @attempt.hooks? && !response.error?
       has_hooks = @attempt.hooks?
-      reply = close(response.facts, response.content)
+      reply = close(*@request.arguments_for(response))
       return Outcome.new(:responded, response) if reply.nil?
       return Outcome.new(:replaced, Response.of(reply)) if replaces?(reply)
 
@@ -181,7 +181,7 @@ class PgIdempotency
       return Outcome.new(:responded, response) if response.not_stored
 
       @handler.stored(response)
-      Outcome.new(:responded, response.amend(reply))
+      Outcome.new(:responded, response.as_stored(reply))
     end
 
     # After a temporary error, a write may have committed although its reply was lost.

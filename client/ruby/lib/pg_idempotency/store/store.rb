@@ -1,6 +1,8 @@
 # Builds the calls of the SQL functions, such as idempotency_open, and reads their replies.
 require 'json'
 require 'pg_idempotency/base/failure'
+require 'pg_idempotency/http/header_text'
+require 'pg_idempotency/http/response'
 require 'pg_idempotency/store/check_statements'
 require 'pg_idempotency/store/driver'
 require 'pg_idempotency/store/turns'
@@ -46,7 +48,7 @@ class PgIdempotency
       def self.of(row)
         new(next: Driver.text(row['next']),
             status: row['status']&.to_i,
-            headers: row['headers'] ? JSON.parse(Driver.text(row['headers'])) : {},
+            headers: HeaderText.decode(JSON.parse(Driver.text(row['headers']) || '{}')),
             body: row['body'],
             claim: row['claim'] && Claim.parse(Driver.text(row['claim'])))
       end
@@ -54,25 +56,21 @@ class PgIdempotency
       def replay? = self.next == 'skip' || headers.key?('Idempotent-Replay')
 
       # The code of the server's problem, or nil if the reply has no response of that kind.
-      def problem_code
-        return unless status && body && !replay? && %w[send wait watch].include?(self.next)
+      def problem_code = problem['code']
 
-        JSON.parse(body)['code']
+      def other_secret? = problem['reason'] == Response::OTHER_SECRET
+
+      # The fingerprint of the key's row, if open has refused the key because it has another secret.
+      def stored_fingerprint
+        JSON.parse(claim.json)['fingerprint'] if self.next == 'send' && claim
       end
 
-      # Whether the key belongs to another request. The status of that problem is a setting.
-      def reuse? = self.next == 'send' && problem_code == 'idempotency_key_reuse'
-    end
+      private
 
-    # Yields the members for idempotency_open and whether this is the second call, and returns the
-    # block's last Reply. Older fingerprints cover a route's ignored fields, so they could reveal a
-    # card number in PostgreSQL's log. The server gets those only after it has refused the key.
-    def self.open_with(request)
-      return yield request, false unless request[:holds_back_older]
-
-      members = request.except(:holds_back_older)
-      reply = yield members.except(:older_fingerprints), false
-      reply.reuse? ? yield(members, true) : reply
+      def problem
+        is_problem = status && body && !replay? && %w[send wait watch].include?(self.next)
+        is_problem ? JSON.parse(body) : {}
+      end
     end
 
     # Looks for the functions once per pool. Raises an error that says what to do if they are

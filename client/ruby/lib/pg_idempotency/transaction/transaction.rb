@@ -59,16 +59,17 @@ class PgIdempotency
     def sqlstates = @guard ? @guard.sqlstates : []
     def undid_a_commit? = @state == :rolled_back && @guard&.committed_a_write?
 
-    # Begins the transaction with a call of idempotency_open, and returns the reply.
-    def open(store, request, previous)
+    # Begins the transaction with a call of idempotency_open, and returns the reply. request is a
+    # SealedRequest.
+    def open(store, request, step, previous)
       start = outermost? ? 'BEGIN' : "SAVEPOINT #{savepoint(:request)}"
       handler = "SAVEPOINT #{savepoint(:handler)}"
       defers = "CASE WHEN next = 'run' THEN #{store.deferrable_text}::text END AS defers"
       row = nil
-      reply = Store.open_with(request) do |members, is_second|
+      reply = request.open(step: step) do |members, is_repeated|
         row = nil
         call = store.open(members, previous, SESSION, defers)
-        first = is_second ? "RELEASE #{handler}" : start
+        first = is_repeated ? "RELEASE #{handler}" : start
         @driver.batch(first, call, handler, key_wait: store.key_wait) do |result|
           row ||= result.first
         end
