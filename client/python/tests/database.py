@@ -6,6 +6,9 @@ import uuid
 
 import psycopg2
 
+from pg_idempotency._base.keys import principal_id
+from pg_idempotency._store.sealing import Secret
+
 DATABASE = "shop"
 
 
@@ -34,6 +37,16 @@ def take_effects():
 
 def stored_keys():
     return sql("SELECT count(*) FROM idempotency_keys")[0]
+
+
+def stored_fingerprints():
+    return sql("SELECT encode(request_sha256, 'hex') FROM idempotency_keys")
+
+
+def keyed_fingerprint(plain_hash):
+    """What a service stores for a request of its usual user."""
+    secret = Secret(os.environ["IDEMPOTENCY_SECRET"].split(",")[0].encode())
+    return secret.fingerprint(principal_id("someone"), plain_hash)
 
 
 def new_key():

@@ -15,7 +15,7 @@ import zlib
 
 import fastapi
 import pytest
-from database import effects, new_key, sql
+from database import effects, keyed_fingerprint, new_key, sql, stored_fingerprints
 from django.core.handlers.asgi import ASGIHandler
 from django.core.handlers.wsgi import WSGIHandler
 from django.test import override_settings
@@ -144,15 +144,11 @@ def memory_cap(more_megabytes):
         resource.setrlimit(resource.RLIMIT_DATA, before)
 
 
-def stored_fingerprints():
-    return sql("SELECT encode(request_sha256, 'hex') FROM idempotency_keys")
-
-
-def sha256_of(shop, *covered):
+def fingerprint_of(shop, *covered):
     digest = hashlib.sha256(f"POST\n{shop.path}/a\n".encode())
     for piece in covered:
         digest.update(piece)
-    return digest.hexdigest()
+    return keyed_fingerprint(digest.hexdigest())
 
 
 def open_temporary_files():
@@ -166,7 +162,9 @@ def test_long_upload_needs_little_memory(shop):
         response = send(shop, new_key(), MULTIPART, *upload(megabytes(80)))
     assert (response.status, response.text) == (201, str(80 * MB))
     content = hashlib.sha256(b"x" * 80 * MB).hexdigest().encode()
-    assert stored_fingerprints() == [sha256_of(shop, b"file 7:file[0] 5:a.txt 64:%b\n" % content)]
+    assert stored_fingerprints() == [
+        fingerprint_of(shop, b"file 7:file[0] 5:a.txt 64:%b\n" % content)
+    ]
 
 
 @pytest.mark.parametrize("length", [80 * MB, None], ids=["length", "chunked"])
@@ -176,7 +174,7 @@ def test_long_body_needs_little_memory_and_leaves_no_file(shop, length):
     with memory_cap(70):
         response = send(shop, new_key(), JSON, megabytes(80, b"1"), length)
     assert (response.status, response.text) == (201, str(80 * MB))
-    assert stored_fingerprints() == [sha256_of(shop, *megabytes(80, b"1"))]
+    assert stored_fingerprints() == [fingerprint_of(shop, *megabytes(80, b"1"))]
     assert shop.kind == "django-asgi" or open_temporary_files() <= before  # Django has its own
 
 
@@ -326,7 +324,7 @@ def test_body_that_cannot_be_decoded_counts_as_it_was_sent(service, monkeypatch,
     monkeypatch.setattr(bodies, "PARSED_MAX", MB)
     service.handle(lambda context: None)
     assert post_encoded(service, True, body).status == 201
-    assert stored_fingerprints() == [sha256_of(service, body)]
+    assert stored_fingerprints() == [fingerprint_of(service, body)]
 
 
 def test_key_of_a_compressed_body_in_format_3_is_replayed(service):
@@ -334,7 +332,8 @@ def test_key_of_a_compressed_body_in_format_3_is_replayed(service):
     key, body = new_key(), gzip.compress(b"{}")
     post_encoded(service, key, body)
     old = fingerprint(Request("POST", f"{service.path}/a", body=bodies.Body(body)))
-    sql("UPDATE idempotency_keys SET request_sha256 = decode(%s, 'hex')", old)
+    plain_row = "request_sha256 = decode(%s, 'hex'), response_status = 201, response_body = '{}'"
+    sql(f"UPDATE idempotency_keys SET {plain_row}", old)
     assert post_encoded(service, key, body).is_replay
 
 

@@ -3,7 +3,8 @@
 import django.test
 import pytest
 from asgiref.sync import async_to_sync
-from database import effects, fail_with, new_key, sql, stored_keys
+from database import effects, fail_with, keyed_fingerprint, new_key, sql, stored_fingerprints
+from database import stored_keys
 from django.contrib.auth.models import User
 from django.contrib.sessions.models import Session
 from django.db import connection, connections, router
@@ -91,8 +92,8 @@ def test_fingerprint_on_asgi_has_the_path_as_it_was_sent(service):
         await django.test.client.AsyncClientHandler(enforce_csrf_checks=False)(scope)
 
     async_to_sync(post)()
-    same = "SELECT request_sha256 = idempotency_fingerprint('POST', %s, '') FROM idempotency_keys"
-    assert sql(same, path) == [True]
+    (plain_hash,) = sql("SELECT encode(idempotency_fingerprint('POST', %s, ''), 'hex')", path)
+    assert stored_fingerprints() == [keyed_fingerprint(plain_hash)]
 
 
 def test_project_without_authentication_has_no_user(service, caplog):

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from database import new_key, sql
+from database import keyed_fingerprint, new_key, stored_fingerprints
 from django.core.files.uploadhandler import FileUploadHandler
 from django.http import HttpRequest
 from django.views.decorators.csrf import csrf_exempt
@@ -108,4 +108,4 @@ def test_long_upload_counts_as_django_has_parsed_it(start: Start) -> None:
     service.post(True, upload(content, name="a&amp;b.pdf"), MULTIPART)
     form = ParsedForm([], [("file", "a&b.pdf", None, io.BytesIO(content))])
     expected = fingerprint(Request("POST", f"{service.path}/a", body=None, form=form))
-    assert sql("SELECT encode(request_sha256, 'hex') FROM idempotency_keys") == [expected]
+    assert stored_fingerprints() == [keyed_fingerprint(expected)]

@@ -5,7 +5,7 @@ import json
 
 import django.test
 import pytest
-from database import effects, new_key, sql
+from database import effects, new_key, stored_fingerprints
 from django.utils.functional import SimpleLazyObject
 
 from pg_idempotency._store.sealing import Secret
@@ -44,7 +44,7 @@ def start_with(start, kind):
 
 
 def is_sealed_with(secret):
-    labels = sql("SELECT encode(substr(request_sha256, 1, 8), 'hex') FROM idempotency_keys")
+    labels = [fingerprint[:16] for fingerprint in stored_fingerprints()]
     return labels == [Secret(secret.encode()).label.hex()]
 
 
@@ -57,7 +57,7 @@ def advice_in(caplog):
 def test_without_a_secret_a_key_fails_before_the_handler(start_with, atomic, caplog):
     service = start_with(atomic=atomic)
     assert (service.post().status, service.runs) == (500, 0)
-    assert sql("SELECT key FROM idempotency_keys") == []
+    assert stored_fingerprints() == []
     assert "Correlation-Id" in advice_in(caplog)[-1]
 
 

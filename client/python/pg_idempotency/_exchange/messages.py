@@ -176,7 +176,7 @@ class HandlerResponse[R: FrameworkResponse]:
         return Response(self.status, original=self.original)
 
     def committed(self, added: Mapping[str, str]) -> Response[R]:
-        """Adds our headers. as_problem() may have replaced the body and its type, so we set both."""
+        """Adds our headers. It sets the body and its type, which as_problem() may have replaced."""
         headers = {name.title(): value for name, value in added.items()}
         if media_type := self.joined_headers.get("content-type"):
             headers["Content-Type"] = media_type
