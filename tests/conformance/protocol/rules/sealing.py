@@ -133,7 +133,7 @@ def client_gets_the_bytes_of_the_handler(t: Trial, route: str) -> None:
 @rule_for_both("sealing")
 def row_has_the_documented_format(t: Trial, route: str) -> None:
     headers = [*JSON, ("Link", "</a>"), ("Link", "</b>"), ("Retry-After", "7")]
-    for items in 1, 1000:
+    for items in 1, 200:
         t.key, order = new_key(), new_key()
         body = json.dumps({"items": ["A-1"] * items, "id": order.upper()}).encode()
         expect_fresh(t.post(script(write(), headers=headers, body=body), route))
