@@ -68,8 +68,7 @@ class BodiesTest < RequestTest
       'multipart/mixed; boundary=x' => body.gsub('--x', '--') }.each do |type, covered|
       key = new_key
       send_body(key, body, 'CONTENT_TYPE' => type)
-      assert_equal [OpenSSL::Digest.hexdigest('SHA256', "POST\n/items\n#{covered}")],
-                   fingerprints_of(key)
+      assert_equal [fingerprint_covering(covered)], fingerprints_of(key)
     end
   end
 
@@ -139,12 +138,17 @@ class BodiesTest < RequestTest
      gzip("\0" * ((64 * MEGABYTE) + 1))].each do |body|
       key = new_key
       send_body(key, body, 'HTTP_CONTENT_ENCODING' => 'gzip')
-      assert_equal [OpenSSL::Digest.hexdigest('SHA256', "POST\n/items\n#{body}")],
-                   fingerprints_of(key)
+      assert_equal [fingerprint_covering(body)], fingerprints_of(key)
     end
   end
 
   private
+
+  def fingerprint_covering(body)
+    plain_hash = OpenSSL::Digest.hexdigest('SHA256', "POST\n/items\n#{body}")
+    secret = Internal::Sealing::Secret.new(ENV.fetch('IDEMPOTENCY_SECRET').split(',').first)
+    secret.fingerprint(Internal::Keys.owner(user: '42'), plain_hash)
+  end
 
   def fingerprints_of(key)
     observe("SELECT encode(request_sha256, 'hex') FROM idempotency_keys WHERE key = '#{key}'")

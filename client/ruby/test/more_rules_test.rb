@@ -27,7 +27,7 @@ class MoreRulesTest < RequestTest
                    [cookies_of(first).size, cookies_of(send_to(app))]
     end
 
-    define_method("test_other_cookies_do_not_reach_the_server_with_#{guarantee}") do
+    define_method("test_no_cookie_is_readable_for_the_server_with_#{guarantee}") do
       app = shop(atomic: atomic, replay_cookies: %w[basket])
       text = logging_statements do
         send_to(app) { response.set_cookie('token', 'hush') && (cookies[:basket] = 'seven') }
@@ -35,7 +35,8 @@ class MoreRulesTest < RequestTest
           request.idempotency.one_time_secret && (cookies[:basket] = 'hush')
         end
       end
-      assert_equal [true, false], [text.include?('basket=seven'), text.include?('hush')]
+      assert_includes text, 'idempotency_close'
+      refute_match(/basket=seven|hush|#{'seven'.unpack1('H*')}|#{'hush'.unpack1('H*')}/, text)
     end
 
     define_method("test_a_retry_can_get_the_session_with_#{guarantee}") do

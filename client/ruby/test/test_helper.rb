@@ -14,6 +14,7 @@ require_relative 'support/size'
 Server.start
 Server.create_database('shop')
 ENV['DATABASE_URL'] = 'postgresql:///shop?checkout_timeout=120'
+ENV['IDEMPOTENCY_SECRET'] = File.read(File.join(Server::ROOT, 'tests/support/secrets.txt')).strip
 
 require_relative 'support/shop'
 

@@ -60,6 +60,8 @@ class VectorsTest < RequestTest
 
   def test_problems
     vectors('responses', 'problems').each do |vector|
+      next if vector['code'] == 'outcome_unknown' # the gem leaves a request without a key alone
+
       status, headers, body = Internal::Response.problem(vector['code'].to_sym, 'id').to_a
       assert_equal vector.values_at('status', 'retry_after'), [status, headers['Retry-After']]
       assert_equal vector.slice('code', 'status', 'title'),
