@@ -19,7 +19,8 @@ format_of() { # VERSION
     1.2 | 1.3 | 1.4) echo "${1#1.}" ;;
     1.5 | 1.6) echo 4_text_keys ;;
     1.7) echo 5_settled ;;
-    *) echo 5_redirects ;;
+    1.*) echo 5_redirects ;;
+    *) echo 6 ;;
   esac
 }
 

@@ -64,6 +64,11 @@ refusal_names_the_update() { # DATABASE VERSION
 test_before_the_update() { # NAME DATABASE VERSION: the server has the new library
   case $3 in
     1.[0-7]) test_that "$1: the new library refuses it, and its hint cures that" refusal_names_the_update "$2" "$3" ;;
+    1.*)
+      test_that "$1: the new library serves it" format_1_replays "$2"
+      test_that "$1: but refuses a library that seals" refuses 'needs an update' "$2" \
+        "SELECT idempotency_open($(request_of "$principal") || '{\"sealed\": true}')"
+      ;;
     *) test_that "$1: the new library serves it" format_1_replays "$2" ;;
   esac
 }
@@ -121,6 +126,13 @@ for installation in extension portable; do
   for old in "${versions[@]}"; do test_update "$old" "$installation"; done
 done
 [ $# = 0 ] || exit 0
+
+use_services "$(format_of "$version")"
+for installation in extension portable; do
+  sql postgres "CREATE DATABASE ${installation}_today TEMPLATE $installation"
+  load_rows "${installation}_today" "$stored/rows.sql"
+  test_that "$installation: the keys of this version's format replay" services_replay "${installation}_today" "$stored/responses"
+done
 
 # As on a managed server: the installation has a schema of its own, and neither its owner nor the services are superusers.
 sql postgres 'CREATE ROLE shop_owner LOGIN'
