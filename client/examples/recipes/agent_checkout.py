@@ -2,6 +2,8 @@
 
 That protocol has other names for the errors and headers, and a key counts for one path only. So
 read_key makes a UUID of the path and the key, and rename translates the response.
+
+The stored responses are encrypted, so set IDEMPOTENCY_SECRET: see docs/packages.md#secret.
 """
 
 from __future__ import annotations
