@@ -24,7 +24,7 @@ def build() -> Path:
     folder = BUILD / "example"
     ignored = shutil.ignore_patterns("target", "resources")
     shutil.copytree(EXAMPLE, folder, dirs_exist_ok=True, ignore=ignored)
-    for source in "MoreRoutes.java", "OwnSetUp.java":
+    for source in "MoreRoutes.java", "OwnSecret.java", "OwnSetUp.java":
         shutil.copy(ROOT / "client/java/tests" / source, folder / "src/main/java/shop")
     pom = folder / "pom.xml"
     pom.write_text(pom.read_text().replace("</dependencies>", f"{LIQUIBASE}</dependencies>"))

@@ -1,7 +1,9 @@
 """The example on Spring Boot with Spring Security."""
 
 import contextlib
+import os
 import re
+import secrets
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,9 +13,10 @@ import psycopg
 import pytest
 from boot_example import ORDERS, SIGNED_IN, java_arguments
 from client import Response
-from java_services import ROOT, Service, serving
+from java_services import JAVA, ROOT, Service, serving
 from proxy import Fate
 from rules.requests import FORM, upload
+from sealing import Secret
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 
 AN_ORDER: dict[str, Any] = {"body": b'{"sku": "A"}'}
@@ -32,11 +35,13 @@ def database() -> None:
     subprocess.run(["psql", owner, "--file", ORDERS], check=True)
 
 
-def shop(folder: Path, *properties: str) -> contextlib.AbstractContextManager[Service]:
+def shop(
+    folder: Path, *properties: str, **environment: str
+) -> contextlib.AbstractContextManager[Service]:
     # The proxy finds a statement by its text, which a prepared statement lacks.
     unprepared = "spring.datasource.hikari.data-source-properties.prepareThreshold=0"
     arguments = [f"--{setting}" for setting in (unprepared, *properties)]
-    return serving(folder, *java_arguments(), *arguments, PGDATABASE="shop")
+    return serving(folder, *java_arguments(), *arguments, PGDATABASE="shop", **environment)
 
 
 @pytest.fixture(name="service", scope="module")
@@ -181,6 +186,50 @@ def test_misspelt_property_stops_the_start(tmp_path: Path) -> None:
     with pytest.raises(ChildProcessError, match="idempotency.one-time-secrets"):
         with shop(tmp_path, "idempotency.one-time-secrets=/tokens"):
             pass
+
+
+@pytest.mark.parametrize("secret", ["", f"{new_key()},hush-hush"], ids=["none", "short"])
+def test_filter_does_not_start_without_a_secret(tmp_path: Path, secret: str) -> None:
+    advice = "IDEMPOTENCY_SECRET.*option secret.*idempotency.secret.*same value.*rand -hex 32"
+    with pytest.raises(ChildProcessError, match=advice) as failure:
+        with shop(tmp_path, IDEMPOTENCY_SECRET=secret):
+            pass
+    assert "hush-hush" not in str(failure.value)
+
+
+def test_placeholder_without_a_value_does_not_become_the_secret(tmp_path: Path) -> None:
+    with pytest.raises(ChildProcessError, match="idempotency.secret has a placeholder"):
+        with shop(tmp_path, "idempotency.secret=${A_VARIABLE_THAT_NOBODY_HAS_EVER_SET}"):
+            pass
+
+
+def test_messages_need_no_secret_if_the_filter_is_off(tmp_path: Path) -> None:
+    with shop(tmp_path, "idempotency.enabled=false", IDEMPOTENCY_SECRET="") as service:
+        with service.trial() as t:
+            assert post(t, f"/consume?id={new_key()}", key="").json() == ["serializable"]
+
+
+def test_application_without_a_web_server_needs_no_secret() -> None:
+    # The example's rules for Spring Security need a web server, so they are never made.
+    settings = "--spring.main.web-application-type=none", "--spring.main.lazy-initialization=true"
+    command = [*JAVA, *java_arguments(), *settings, "--debug"]
+    environment = os.environ | {"IDEMPOTENCY_SECRET": ""}
+    log = subprocess.check_output(command, env=environment, text=True)
+    assert "Started Shop" in log
+    assert "IdempotencyAutoConfiguration:\n      Did not match" in log
+
+
+@pytest.mark.parametrize("setting", ["idempotency.secret", "shop.secret"])
+def test_property_and_option_win_over_the_variable(tmp_path: Path, setting: str) -> None:
+    """The Options bean of OwnSecret.java takes shop.secret."""
+    secret = secrets.token_hex(32)
+    with shop(tmp_path, f"{setting}={secret}") as service, service.trial() as t:
+        expect_fresh(post(t, "/orders", **AN_ORDER))
+        assert not has_logged(t, secret)
+        printed = post(t, "/properties", key="")
+        assert (printed.status, secret in printed.body.decode()) == (200, False)
+    stored = value(f"SELECT request_sha256 FROM idempotency_keys WHERE key = '{t.key}'")
+    assert stored.startswith(Secret(secret).label)
 
 
 def test_default_exception_resolvers_stay_without_boots_mvc(tmp_path: Path) -> None:

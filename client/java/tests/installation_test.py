@@ -24,7 +24,7 @@ from java_services import ROOT, running
 def stock_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = str(probe.getsockname()[1])
-    for name in "PGHOST", "PGUSER", "PGDATABASE":
+    for name in "PGHOST", "PGUSER", "PGDATABASE", "IDEMPOTENCY_SECRET":
         monkeypatch.delenv(name)
     monkeypatch.setenv("PGPORT", port)
     with running_cluster(stock_port=port) as cluster:
@@ -40,6 +40,8 @@ class Project:
     def __init__(self, home: Path, tool: str) -> None:
         self.home = home
         self.tool = tool
+        command = f"{manual.example('java-secret')}\nprintenv IDEMPOTENCY_SECRET"
+        self.secret = subprocess.check_output(["bash", "-ec", command], text=True)
         self.resources = home / "src/main/resources"
         shutil.copytree(RESOURCES, self.resources, ignore=shutil.ignore_patterns("R__*"))
         for folder in "migrations", "sql":
@@ -67,6 +69,7 @@ class Project:
         with running(
             self.home / "log",
             *java_arguments(self.resources, self.tool),
+            IDEMPOTENCY_SECRET=self.secret,
             PGUSER="shop_app",
             PGPASSWORD="change-me",
             MIGRATIONS_PASSWORD="change-me",

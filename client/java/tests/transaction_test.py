@@ -373,8 +373,9 @@ def test_filter_with_a_higher_order_runs_after_ours(t: Trial) -> None:
 def test_json_that_postgresql_hashed_as_bytes_is_replayed(t: Trial, route: str, text: str) -> None:
     first = t.post(ORDER, route, body=text.encode())
     of_bytes = hashlib.sha256(f"POST\n{route}\n{text}".encode()).digest()
-    update = "UPDATE idempotency_keys SET request_sha256 = %s WHERE key = %s RETURNING true"
-    assert t.value(update, of_bytes, t.key)
+    plain = json.dumps({"headers": {}, "body": first.body.decode()})
+    update = "UPDATE idempotency_keys SET request_sha256 = %s, response_body = %s WHERE key = %s"
+    assert t.value(f"{update} RETURNING true", of_bytes, plain, t.key)
     expect_replay(t.post(ORDER, route, body=text.encode()), first)
 
 

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import os
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ from middleware_test import trial
 from proxy import FORBIDDEN
 from rules.requests import FORM, upload
 from script import ORDER
+from sealing import Secret
 from trial import Trial, expect_fresh, expect_problem, expect_replay, new_key
 
 __all__ = ["trial"]  # the fixture t
@@ -22,8 +24,10 @@ def hash_of(content: bytes) -> bytes:
     return hashlib.sha256(content).hexdigest().encode()
 
 
-def stored_fingerprint(t: Trial) -> bytes:
-    return str(t.stored("encode(request_sha256, 'hex')")).encode()
+def expect_hash(t: Trial, digits: str) -> None:
+    """Checks that the key's fingerprint is this hash, keyed with the service's first secret."""
+    secret = Secret(os.environ["IDEMPOTENCY_SECRET"].split(",")[0])
+    assert t.stored("request_sha256") == secret.fingerprint(t.user, bytes.fromhex(digits))
 
 
 def spools(t: Trial, **request: object) -> int:
@@ -37,24 +41,34 @@ def test_each_body_has_the_fingerprint_that_postgresql_would_make(t: Trial) -> N
         t.key = new_key()
         expect_fresh(t.post(ORDER, "/any/own", body=body))
         query = "SELECT encode(idempotency_fingerprint('POST', '/any/own', %s), 'hex')"
-        assert stored_fingerprint(t).decode() == t.value(query, body), body[:100]
+        expect_hash(t, t.value(query, body))
 
 
 A_FORM = {"content_type": FORM, "body": b"b=x+%C3%A9&a=2&&c&a=%F0%9F%98%80"}
 AN_UPLOAD = dict(zip(("content_type", "body"), upload("first", b"\xff\r\n")))
+HASHES = {
+    "Latin-1": "899708c3444f803283edd6b7a97bb9b289203e6c9a7c637fcb2dea1661e6bf73",
+    "UTF-8": "69bedb15ca5166b2b112608baf99b766c083c43935fe9b62bd87f48050d5d91b",
+    "Latin-1, query": "3f6e837b713a59e2b878ee3a23b37f85412601f9196b60216c2a7c463a9c31f9",
+    "UTF-8, query": "14220c837e68ba89c7f22bb76f429bac4a83a21596a28360a2a749557399c55e",
+    "PUT as bytes": "6141ae2a14903e0defb4519eb4aadcbb8f3d45dc3bb5e85bf02cd79e6939dce1",
+    "PUT as fields": "527962afd444e397fb782f030f5b650ba0b5b361ccacd1574ac509f5f1ba4228",
+    "upload": "4b43af55b8e0900af8fa8089325f7781a39a80d2b251d82ce590a2252686ed97",
+    "upload, query": "c734164fe0eab3cca7d24a0dee06ff75cc5a83bf3fa9592dde969586d4a60b76",
+}
 
 
 # A form without a charset is read as its container reads it, so Tomcat and Jetty can differ.
 @pytest.mark.parametrize(
     ("target", "sent", "on_tomcat", "on_jetty"),
     [
-        ("/own", A_FORM, "899708c3", "69bedb15"),
-        ("/own?", A_FORM, "899708c3", "69bedb15"),
-        ("/own?a=1&z=%20", A_FORM, "3f6e837b", "14220c83"),
-        ("/own", A_FORM | {"content_type": f"{FORM}; charset=UTF-8"}, "69bedb15", "69bedb15"),
-        ("/own", A_FORM | {"method": "PUT"}, "6141ae2a", "527962af"),
-        ("/own", AN_UPLOAD, "4b43af55", "4b43af55"),
-        ("/own?a=1&z=%20", AN_UPLOAD, "c734164f", "c734164f"),
+        ("/own", A_FORM, "Latin-1", "UTF-8"),
+        ("/own?", A_FORM, "Latin-1", "UTF-8"),
+        ("/own?a=1&z=%20", A_FORM, "Latin-1, query", "UTF-8, query"),
+        ("/own", A_FORM | {"content_type": f"{FORM}; charset=UTF-8"}, "UTF-8", "UTF-8"),
+        ("/own", A_FORM | {"method": "PUT"}, "PUT as bytes", "PUT as fields"),
+        ("/own", AN_UPLOAD, "upload", "upload"),
+        ("/own?a=1&z=%20", AN_UPLOAD, "upload, query", "upload, query"),
     ],
 )
 def test_form_keeps_the_fingerprint_of_stored_keys(
@@ -62,8 +76,8 @@ def test_form_keeps_the_fingerprint_of_stored_keys(
 ) -> None:
     response = t.post(ORDER, target, **sent)
     expect_fresh(response)
-    start = on_jetty if response.header("Server") else on_tomcat  # only Jetty sends that header
-    assert stored_fingerprint(t).decode()[:8] == start
+    name = on_jetty if response.header("Server") else on_tomcat  # only Jetty sends that header
+    expect_hash(t, HASHES[name])
 
 
 @pytest.mark.parametrize(("length", "is_canonical"), [(MIB, True), (MIB + 1, False)])
@@ -71,7 +85,7 @@ def test_json_is_canonical_up_to_1_mib(t: Trial, length: int, is_canonical: bool
     body = b"{}".ljust(length)
     assert t.post(ORDER, "/servlet/hash", body=body).body == hash_of(body)
     covered = b"{}" if is_canonical else body
-    assert stored_fingerprint(t) == hash_of(b"POST\n/servlet/hash\n" + covered)
+    expect_hash(t, hash_of(b"POST\n/servlet/hash\n" + covered).decode())
 
 
 def test_long_body_stays_out_of_the_database_and_counts_to_its_end(t: Trial) -> None:
@@ -129,7 +143,7 @@ def test_boundary_of_an_unparsed_upload_does_not_count(t: Trial, length: int) ->
     )
     assert first.body == hash_of(body_with(boundaries[0]))
     expect_replay(retry, first)
-    assert stored_fingerprint(t) == hash_of(b"POST\n/unparsed\n" + body_with(b""))
+    expect_hash(t, hash_of(b"POST\n/unparsed\n" + body_with(b"")).decode())
 
 
 def test_upload_that_breaks_off_does_not_spend_its_key(t: Trial) -> None:

@@ -46,8 +46,9 @@ import pgidempotency.internal.Framework.NameSource;
  * A replay lacks the language of {@code setLocale()}, and the validation errors on Spring Boot's
  * error page. {@code encodeURL()} adds no session id. Jetty sends a redirect before it is stored.
  *
- * <p>PostgreSQL reorders the fields of a JSON response, which breaks .NET's polymorphic types. To
- * keep the bytes, run {@code SELECT idempotency.idempotency_configure('jsonb_limit', '1')}.
+ * <p><b>Secret.</b> Stored responses are encrypted and fingerprints are keyed, with a secret that
+ * PostgreSQL never sees. Set the environment variable {@code IDEMPOTENCY_SECRET} or {@link
+ * Options#secret}.
  *
  * <p><b>Crashes and failovers.</b> After a crash, retries first get a 409 {@code
  * request_in_progress}, for five minutes by default. If an old primary stops responding or becomes
@@ -68,6 +69,7 @@ public final class AtMostOnceFilter implements Filter, AutoCloseable {
   private final Log log = new Log();
   private final Background background = new Background();
   private final RunningRequests running = new RunningRequests();
+  private final Secrets secrets;
   private final Store store;
   private volatile boolean isStopping;
 
@@ -77,9 +79,12 @@ public final class AtMostOnceFilter implements Filter, AutoCloseable {
    * @param pool a small pool of connections to PostgreSQL that no handler uses, because handlers
    *     that fill their pool would keep their own keys from being closed
    * @param options the options, which must not change afterwards
+   * @throws IllegalStateException if there is no {@linkplain Options#secret secret}, or one is too
+   *     short
    */
   public AtMostOnceFilter(DataSource pool, Options options) {
     this.options = Objects.requireNonNull(options, "options");
+    this.secrets = new Secrets(options.secret);
     this.store = new Store(new Connections(Objects.requireNonNull(pool, "pool"), log));
   }
 
@@ -103,7 +108,7 @@ public final class AtMostOnceFilter implements Filter, AutoCloseable {
     }
     framework.risks(options, options.hasTenants).forEach(risk -> log.riskySetUp(action, risk));
     var events = new Events(options.onEvent, log, action, sender.get());
-    var attempt = new Attempt(store, background, WAITING, events);
+    var attempt = new Attempt(store, secrets, background, WAITING, events);
     var exchange =
         new Exchange(options, framework, events, attempt, request, (HttpServletResponse) out);
     request.setAttribute(IS_PROTECTED, true);

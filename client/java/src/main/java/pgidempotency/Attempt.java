@@ -15,18 +15,21 @@ final class Attempt {
   private static final Map<String, Object> FREE_KEY = Map.of("status", 503, "temporary", true);
 
   private final Store store;
+  private final Secrets secrets;
   private final Background background;
   private final Waiting waiting;
   private final Events events;
   private final Map<String, Object> request = new HashMap<>(); // for idempotency_open
+  private Sealing sealing;
   private Waiting.Key ownKey;
   private Reply.Claim claim;
   private TransactionMark mark; // null if the claim has marked the key
   private boolean mayHoldKey; // without a handler that will close it
   private boolean closesLate; // the response has not waited for the close
 
-  Attempt(Store store, Background background, Waiting waiting, Events events) {
+  Attempt(Store store, Secrets secrets, Background background, Waiting waiting, Events events) {
     this.store = store;
+    this.secrets = secrets;
     this.background = background;
     this.waiting = waiting;
     this.events = events;
@@ -34,6 +37,7 @@ final class Attempt {
 
   /** Claims the key, and says "run". Any other reply is the response to the request. */
   Reply claim(Opening opening, boolean marksFirst) {
+    sealing = new Sealing(secrets, store, events, opening);
     ownKey = opening.waitingKey();
     request.putAll(opening.members());
     // Each open has the same attempt, so it takes back a claim whose reply was lost.
@@ -94,7 +98,7 @@ final class Attempt {
   private Reply open() throws Failure {
     try {
       for (int tries = 0; tries <= TRIES; tries++) {
-        Reply reply = store.open(request);
+        Reply reply = sealing.open(request);
         if (reply.says("run")) {
           claim = reply.claim();
           mayHoldKey = true;
@@ -123,12 +127,14 @@ final class Attempt {
   }
 
   /** Ends the attempt. If PostgreSQL is away, the reply changes nothing, and this keeps trying. */
-  Reply close(Outcome outcome) {
+  Reply close(Outcome plain) {
+    Outcome outcome = sealing.seal(plain);
     if (hasCommitted() && outcome.hasFailed() && !outcome.isTemporary()) {
       events.unknownOutcome(outcome.status(), claim);
     }
     try {
-      return repeating(() -> closeOnce(outcome));
+      Reply reply = repeating(() -> closeOnce(outcome));
+      return reply.says("stored") ? Reply.stored(plain) : reply;
     } catch (Failure failure) {
       events.closeFailed(failure);
       closesLate = true;
@@ -143,15 +149,6 @@ final class Attempt {
   private void giveUp(Outcome outcome) {
     if (isMarked() || mark.isInDoubt()) {
       events.unknownOutcome(outcome.status(), claim);
-    }
-  }
-
-  /** Returns the reply that a close would get, so that a response and its replays are equal. */
-  Reply previewClose(Outcome outcome) {
-    try {
-      return store.closeAndRollBack(claim, membersOfClose(outcome), outcome.body());
-    } catch (Failure failure) { // the real close reports a failure that lasts
-      return Reply.UNCHANGED;
     }
   }
 

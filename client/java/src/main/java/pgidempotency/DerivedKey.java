@@ -38,7 +38,7 @@ public final class DerivedKey {
   }
 
   /** The same as idempotency_key in SQL. */
-  private static UUID derive(String... parts) {
+  static UUID derive(String... parts) {
     MessageDigest digest = Fingerprint.sha256();
     for (String part : parts) {
       byte[] bytes = part.getBytes(UTF_8);

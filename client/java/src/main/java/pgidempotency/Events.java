@@ -67,6 +67,14 @@ final class Events {
     }
   }
 
+  void unknownLabel(String label) {
+    log.unknownLabel(label);
+  }
+
+  void unreadableRow() {
+    log.unreadableRow(action);
+  }
+
   void droppedCookie(String cookie) {
     log.droppedCookie(action, cookie);
   }

@@ -159,7 +159,7 @@ final class Exchange {
     Consumer<Boolean> closeLate =
         hasCommitted -> attempt.closeLate(hasCommitted ? outcome : unknown);
     if (status < 400 && framework.afterOuterTransaction(request, closeLate)) {
-      return attempt.previewClose(outcome);
+      return Reply.stored(outcome);
     }
     return close(status, headers, body);
   }

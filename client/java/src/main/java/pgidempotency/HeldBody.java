@@ -65,14 +65,11 @@ final class HeldBody {
     return writer == null ? bytes.toByteArray() : text.toString().getBytes(charset());
   }
 
+  /** Takes a replay or a problem. The handler has not run, or has been undone. */
   void replace(byte[] body) throws IOException {
     clear();
-    if (writer == null) {
-      stream();
-      bytes.writeBytes(body);
-    } else {
-      text.append(new String(body, charset()));
-    }
+    stream();
+    bytes.writeBytes(body);
   }
 
   private Charset charset() {

@@ -10,8 +10,10 @@ final class Log {
   private static final System.Logger LOGGER = System.getLogger("pgidempotency");
   // A client can invent paths, so the memory of warnings has a limit.
   private static final int MAX_WARNINGS = 1000;
+  private static final int MAX_LABELS = 100;
 
   private final Set<String> warnings = ConcurrentHashMap.newKeySet();
+  private final Set<String> unknownLabels = ConcurrentHashMap.newKeySet();
 
   void failure(String action, String what, Exception error) {
     LOGGER.log(Level.ERROR, action + ": " + what + ": " + error.getMessage(), error);
@@ -29,6 +31,28 @@ final class Log {
         "%s: the request may have written, but it has lost its key. The key was settled too early,"
             + " or lost in a failover, so check the request's rows: %s";
     LOGGER.log(Level.ERROR, line.formatted(action, idsOf(claim, sender)));
+  }
+
+  /** Logs each label once. */
+  void unknownLabel(String label) {
+    if (unknownLabels.size() >= MAX_LABELS) {
+      unknownLabels.clear();
+    }
+    if (unknownLabels.add(label)) {
+      String line =
+          "A key was stored under a secret with the label %s, which this process lacks, so its"
+              + " retries get a 409 outcome_unknown. Give every process the same IDEMPOTENCY_SECRET"
+              + " or option secret, and keep an old secret in that list until its keys have"
+              + " expired.";
+      LOGGER.log(Level.ERROR, line.formatted(label));
+    }
+  }
+
+  void unreadableRow(String action) {
+    String line =
+        "%s has a stored response that cannot be opened, so its retry gets a 409 outcome_unknown."
+            + " The row was changed or copied, or belongs to another secret.";
+    LOGGER.log(Level.ERROR, line.formatted(routeOf(action)));
   }
 
   private static String idsOf(Reply.Claim claim, Sender sender) {

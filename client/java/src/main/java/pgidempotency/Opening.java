@@ -3,15 +3,38 @@ package pgidempotency;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
+import java.util.regex.Pattern;
 
 /**
  * What idempotency_open learns about a request. The key is null if a required one is missing, and
- * the ttl is null for the default. The current fingerprint comes before older ones.
+ * the ttl is null for the default. The current hash comes before older ones. Only {@link Sealing}
+ * passes hashes on.
  */
-record Opening(Sender sender, String key, String action, List<String> fingerprints, Duration ttl) {
+record Opening(Sender sender, String key, String action, List<String> hashes, Duration ttl) {
   // PostgreSQL refuses an empty tenant, so our libraries send idempotency_key('user', '') instead.
   private static final String EMPTY_TENANT = "8857d89a-4c67-8833-8231-d186f68b3e63";
+  private static final Pattern UUID_TEXT =
+      Pattern.compile("\\p{XDigit}{8}(-\\p{XDigit}{4}){3}-\\p{XDigit}{12}");
+
+  static boolean isUuid(String text) {
+    return UUID_TEXT.matcher(text).matches();
+  }
+
+  /** The principal that PostgreSQL derives from the user and the tenant. */
+  String principal() {
+    String user = Json.withoutNul(sender.user());
+    String id = isUuid(user) ? user.toLowerCase(Locale.ROOT) : user;
+    if (sender.tenant() != null) {
+      return DerivedKey.derive("user", Json.withoutNul(tenant()), id).toString();
+    }
+    return isUuid(user) ? id : DerivedKey.derive("user", id).toString();
+  }
+
+  private String tenant() {
+    return sender.tenant().isEmpty() ? EMPTY_TENANT : sender.tenant();
+  }
 
   Waiting.Key waitingKey() {
     return new Waiting.Key(sender.tenant(), sender.user(), key);
@@ -21,17 +44,13 @@ record Opening(Sender sender, String key, String action, List<String> fingerprin
     var members = new HashMap<String, Object>();
     members.put("user", sender.user());
     if (sender.tenant() != null) {
-      members.put("tenant", sender.tenant().isEmpty() ? EMPTY_TENANT : sender.tenant());
+      members.put("tenant", tenant());
     }
     if (key != null) {
       members.put("key", key.replaceAll("\\P{ASCII}", "\ufffd"));
     }
     members.put("existing_handler", true);
     members.put("action", action);
-    members.put("fingerprint", fingerprints.getFirst());
-    if (fingerprints.size() > 1) {
-      members.put("older_fingerprints", fingerprints.subList(1, fingerprints.size()));
-    }
     if (ttl != null) {
       members.put("ttl", ttl.toSeconds() + " seconds");
     }

@@ -25,6 +25,7 @@ public final class Options {
   boolean hasOwnPrincipal;
   Function<HttpServletRequest, String> tenant = request -> null;
   boolean hasTenants;
+  String secret;
   long bodyLimit = 2L << 30;
   Predicate<HttpServletRequest> exclude = request -> false;
   Predicate<HttpServletRequest> oneTimeSecret = request -> false;
@@ -69,6 +70,22 @@ public final class Options {
   }
 
   /**
+   * Sets the secret that seals the stored responses and keys the fingerprints, so that the database
+   * reveals no token and no password. The default is the environment variable {@code
+   * IDEMPOTENCY_SECRET}. Every process needs the same, lasting value, such as one from {@code
+   * openssl rand -hex 32}.
+   *
+   * @param secrets one secret of at least 32 bytes, or several with commas between them. The first
+   *     seals new keys, and all continue existing ones. If it is null or empty, the default
+   *     applies.
+   * @return these options
+   */
+  public Options secret(String secrets) {
+    secret = secrets;
+    return this;
+  }
+
+  /**
    * Sets the longest body that a request with a key may have. A longer body gets a 413. The default
    * is 2 GiB. A body above 1 MiB is buffered in a temporary file.
    *
@@ -96,8 +113,8 @@ public final class Options {
   }
 
   /**
-   * Adds routes whose response has a secret, such as a token or a password. That response stays out
-   * of the database, so the retry of a success gets a 409.
+   * Adds routes whose response may be shown only once, such as a new token. That response is not
+   * even stored in sealed form, so the retry of a success gets a 409.
    *
    * @param routes tells whether a request goes to one of them
    * @return these options

@@ -15,6 +15,8 @@ import java.util.regex.Pattern;
  */
 record Reply(String next, int status, Map<String, String> headers, byte[] body, Claim claim) {
   static final String OUTCOME_UNKNOWN = "outcome_unknown";
+  static final String REPLAY_HEADER = "Idempotent-Replay";
+  private static final String OTHER_SECRET = "other_secret";
 
   /** Stands in for the reply of idempotency_close while PostgreSQL is away. */
   static final Reply UNCHANGED = new Reply("send", 0, Map.of(), null, null);
@@ -25,8 +27,29 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
   static final Reply UNKNOWN_PRINCIPAL =
       problem(401, "Unauthorized", "unknown_principal", "The request has no user.");
 
-  /** The proof that an attempt holds a key. */
-  record Claim(String json, String principalId, String key) {}
+  /**
+   * The proof that an attempt holds a key. With "send", it has only the fingerprint of a row that
+   * has another secret, or nothing.
+   */
+  record Claim(String json, String principalId, String key, String fingerprint) {}
+
+  /** Leaves the handler's response as it is, except for the headers that its replays get too. */
+  static Reply stored(Outcome outcome) {
+    return new Reply("stored", 0, outcome.ourHeaders(), null, null);
+  }
+
+  /** The problem that PostgreSQL sends for a key with another secret. The URL can be null. */
+  static Reply otherSecret(String errorUrl) {
+    String detail =
+        "This server cannot read the first request with this Idempotency-Key. Check its result"
+            + " before you send a new key.";
+    Map<String, Object> problem = documentOf(409, "Conflict", OUTCOME_UNKNOWN, detail);
+    if (errorUrl != null && !errorUrl.isEmpty()) {
+      problem.put("type", errorUrl.replace("{code}", OUTCOME_UNKNOWN));
+    }
+    problem.put("reason", OTHER_SECRET);
+    return withDocument(409, problem);
+  }
 
   static Reply problem(Failure failure) {
     return failure.isTemporary()
@@ -39,12 +62,21 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
   }
 
   private static Reply problem(int status, String title, String code, String detail) {
+    return withDocument(status, documentOf(status, title, code, detail));
+  }
+
+  private static Map<String, Object> documentOf(
+      int status, String title, String code, String detail) {
     var problem = new LinkedHashMap<String, Object>();
     problem.put("type", "about:blank");
     problem.put("title", title);
     problem.put("status", status);
     problem.put("detail", detail);
     problem.put("code", code);
+    return problem;
+  }
+
+  private static Reply withDocument(int status, Map<String, Object> problem) {
     var headers = new LinkedHashMap<String, String>();
     headers.put("Content-Type", "application/problem+json");
     if (status == 503) {
@@ -58,11 +90,15 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
   }
 
   boolean isReplay() {
-    return headers.containsKey("Idempotent-Replay");
+    return headers.containsKey(REPLAY_HEADER);
   }
 
   boolean isInProgress() {
     return !isReplay() && code().equals("request_in_progress");
+  }
+
+  boolean isOtherSecret() {
+    return !isReplay() && member("reason").equals(OTHER_SECRET);
   }
 
   /** The code of a problem document that we have made. */

@@ -17,7 +17,7 @@ final class Store {
   private static final String SELECT_REPLY =
       """
       SELECT next, status, body, claim, claim ->> 'principal_id' AS principal_id,
-        claim ->> 'key' AS key,
+        claim ->> 'key' AS key, claim ->> 'fingerprint' AS fingerprint,
         ARRAY(SELECT ARRAY[key, value] FROM json_each_text(headers) WHERE value <> '') AS headers
       FROM
       """;
@@ -108,23 +108,6 @@ final class Store {
         body);
   }
 
-  Reply closeAndRollBack(Reply.Claim claim, Map<String, Object> response, byte[] body)
-      throws Failure {
-    return use(
-        Patience.READ,
-        connection -> {
-          connection.setAutoCommit(false);
-          try {
-            return on(connection).close(claim, response, body);
-          } catch (Failure failure) {
-            throw new SQLException(failure);
-          } finally {
-            connection.rollback();
-            connection.setAutoCommit(true);
-          }
-        });
-  }
-
   /**
    * PostgreSQL has to give up before the socket timeout, or each try would leave a backend behind.
    */
@@ -147,6 +130,12 @@ final class Store {
     return cache.waitLimit;
   }
 
+  /** The type of a problem, with {code} in it. */
+  String errorUrl() throws Failure {
+    String sql = "SELECT %s.idempotency_setting('error_url')";
+    return call(Patience.READ, sql, row -> row.getString(1));
+  }
+
   /** How long PostgreSQL may wait for a key. Only the first request has to ask. */
   private Duration keyWait() throws Failure {
     return cache.waitLimit == null ? waitLimit() : cache.waitLimit;
@@ -160,7 +149,10 @@ final class Store {
     }
     var claim =
         new Reply.Claim(
-            row.getString("claim"), row.getString("principal_id"), row.getString("key"));
+            row.getString("claim"),
+            row.getString("principal_id"),
+            row.getString("key"),
+            row.getString("fingerprint"));
     return new Reply(
         row.getString("next"), row.getInt("status"), headers, row.getBytes("body"), claim);
   }

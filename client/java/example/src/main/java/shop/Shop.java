@@ -17,11 +17,12 @@ import pgidempotency.Options;
 
 /**
  * A shop whose orders can be retried. After {@code mvn install} in the folder above, create the
- * database {@code shop}, and run these commands in this folder. The second one logs the password.
+ * database {@code shop}, and run these commands in this folder. The third one logs the password.
  *
  * <pre>
  * ../../../migrations/migrate template --schema idempotency \
  *   >src/main/resources/db/migration/R__pg_idempotency.sql
+ * export IDEMPOTENCY_SECRET=$(openssl rand -hex 32)
  * mvn spring-boot:run
  * curl -i -u user -H 'Idempotency-Key: order-1' --json '{"sku": "A"}' localhost:8080/orders
  * </pre>

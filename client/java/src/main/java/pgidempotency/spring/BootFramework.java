@@ -51,6 +51,7 @@ final class BootFramework
         valuesOf(properties, "idempotency.one-time-secret").stream().map(Route::parse).toList();
     otherProperties =
         Stream.of(
+                "secret",
                 "exclude",
                 "temporary-statuses",
                 "body-limit",
@@ -78,9 +79,13 @@ final class BootFramework
   }
 
   private static boolean isSet(Binder properties, String name) {
-    return name.equals("idempotency.ttl")
-        ? properties.bind(name, Bindable.mapOf(String.class, String.class)).isBound()
-        : !valuesOf(properties, name).isEmpty();
+    return switch (name) {
+      case "idempotency.secret" ->
+          IdempotencyProperties.isOwnSecret(properties.bind(name, String.class).orElse(null));
+      case "idempotency.ttl" ->
+          properties.bind(name, Bindable.mapOf(String.class, String.class)).isBound();
+      default -> !valuesOf(properties, name).isEmpty();
+    };
   }
 
   void notePropertiesAppliedTo(Options options) {

@@ -22,6 +22,10 @@ import pgidempotency.Options;
  * credentials. To choose the filter's paths, inject its bean into a {@code FilterRegistrationBean}.
  * A filter that you construct yourself ignores all properties except {@code one-time-secret}.
  *
+ * <p>The filter needs the variable {@code IDEMPOTENCY_SECRET} or the property {@code
+ * idempotency.secret}, or the application does not start. If you use only {@link
+ * pgidempotency.Message}, set {@code idempotency.enabled=false} instead.
+ *
  * <p>In tests, a profile with H2 needs {@code idempotency.enabled=false}. With MockMvc, use a new
  * key in each test, because keys survive the rollback of a transactional test. The filter does not
  * compare {@code .file()}, or {@code .param()} without a content type.
@@ -58,6 +62,9 @@ public final class IdempotencyAutoConfiguration {
       ObjectProvider<Options> ownOptions,
       BootFramework framework) {
     Options options = ownOptions.getIfAvailable(Options::new);
+    if (IdempotencyProperties.isOwnSecret(properties.secret())) {
+      options.secret(resolved(properties.secret()));
+    }
     properties.exclude().forEach(route -> options.exclude(Route.parse(route)));
     properties.oneTimeSecret().forEach(route -> options.oneTimeSecret(Route.parse(route)));
     properties
@@ -70,5 +77,14 @@ public final class IdempotencyAutoConfiguration {
     }
     framework.notePropertiesAppliedTo(options);
     return new AtMostOnceFilter(pool.connections(), options);
+  }
+
+  /** Spring leaves a placeholder without a value as it is, and its text would become the secret. */
+  private static String resolved(String secret) {
+    if (secret.contains("${")) {
+      throw new IllegalStateException(
+          "The property idempotency.secret has a placeholder whose value is not set.");
+    }
+    return secret;
   }
 }
