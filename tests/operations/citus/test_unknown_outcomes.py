@@ -260,5 +260,6 @@ def test_pattern_spares_a_harmless_route_on_all_workers(
         SET action = CASE WHEN response_body ? 'token' THEN 'POST /a/w9' ELSE 'POST /a/17' END
         WHERE response_status = 201""")
     with session_of(distributed, "service") as operator:
-        assert row(operator, "SELECT idempotency_remove_secrets('POST /a/w%')") == (len(USERS) // 2,)
+        [removed] = row(operator, "SELECT idempotency_remove_secrets('POST /a/w%')")
+    assert removed == len(USERS) // 2
     assert row(session, "SELECT count(action) FROM idempotency_stored_secrets()") == (0,)
