@@ -16,6 +16,7 @@ import (
 // AtMostOnce is the middleware. Make one with [New], and share it between all routes.
 type AtMostOnce struct {
 	options    Options
+	secrets    []*secret // the first one seals new keys, and the others continue theirs
 	log        logger
 	store      store
 	background background
@@ -34,13 +35,21 @@ type AtMostOnce struct {
 //
 // With lib/pq, get the connector from pq.NewConnector. With pgxpool, create a second pool from the
 // first pool's Config, give it a PingTimeout, and convert it with stdlib.OpenDBFromPool.
+//
+// New panics if it has no secret, or one that is too short (see [Options.Secret]).
 func New(keys *sql.DB, options Options) *AtMostOnce {
+	secrets, err := options.secrets()
+	if err != nil {
+		panic("idempotency: " + err.Error())
+	}
+	options.Secret = "" // so that printing the middleware cannot show it
 	if options.BodyLimit <= 0 {
 		options.BodyLimit = DefaultBodyLimit
 	}
 	log := logger{options.Logger}
 	once := &AtMostOnce{
 		options: options,
+		secrets: secrets,
 		log:     log,
 		store: store{
 			connections: connections{pool: keys, log: log},

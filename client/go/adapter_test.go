@@ -11,6 +11,7 @@ import (
 
 func TestShutdownWaitsForAHandlerThatOutlivesItsRequest(t *testing.T) {
 	once := New(nil, Options{
+		Secret:    firstSecret,
 		Principal: func(*http.Request) string { return "ann" },
 		Routes:    func(*http.Request) Rules { return Rules{Exclude: true} }, // needs no database
 	})

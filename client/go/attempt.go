@@ -24,6 +24,7 @@ type attempt struct {
 	background *background
 	report     reporter
 	opening    opening
+	sealed     *sealedRequest
 
 	claim       *claim
 	mayHoldKey  bool // an open has lost its reply, so it may have claimed and marked the key
@@ -63,9 +64,10 @@ func (a *attempt) openOrGiveUp() (opened reply, err error) {
 }
 
 func (a *attempt) tryToOpen(timeout time.Duration) (reply, error) {
-	opened, err := a.store.open(timeout, a.opening)
+	call := func(request opening) (reply, error) { return a.store.open(timeout, request) }
+	opened, err := a.sealed.open(a.opening, call)
 	if err == nil && opened.next == "commit_and_again" { // PostgreSQL has added the principal
-		opened, err = a.store.open(timeout, a.opening)
+		opened, err = a.sealed.open(a.opening, call)
 	}
 	if err != nil {
 		a.mayHoldKey = a.mayHoldKey || mayHaveCommitted(err)

@@ -7,6 +7,8 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"net/http"
+	"strings"
+	"uuid"
 )
 
 // DerivedKey returns a UUID to pass to a payment provider, or to save in a row. It is the same in
@@ -33,6 +35,16 @@ func deriveKey(parts ...string) string {
 		fmt.Fprintf(hash, "%d:%s", len(part), part)
 	}
 	return formatUUID([16]byte(hash.Sum(nil)), 8)
+}
+
+// canonicalUUID returns a UUID in lower case. Like idempotency_open, it accepts only the form with
+// hyphens and without braces.
+func canonicalUUID(text string) (canonical string, isUUID bool) {
+	id, err := uuid.Parse(text)
+	if err != nil || !strings.EqualFold(id.String(), text) {
+		return "", false
+	}
+	return id.String(), true
 }
 
 func randomUUID() string {

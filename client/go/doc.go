@@ -1,5 +1,6 @@
 // Package idempotency lets clients retry their writes. A request with the header Idempotency-Key
 // runs at most once, and each retry gets the first response, which is stored in PostgreSQL.
+// The response is encrypted with a secret that PostgreSQL never sees (see [Options.Secret]).
 //
 // By default, the key is marked before the handler runs, so the package need not see the handler's
 // writes. It therefore works with any ORM, and covers emails and jobs too. The price is that after
@@ -30,16 +31,15 @@
 //   - Our statements carry the context's values only in InTx's pool, and only while the key is
 //     being claimed. So the hooks and tracers of both pools must accept a context without a tenant.
 //     A role that a hook of InTx's pool switches to needs idempotency_grant. That lets it read
-//     all stored responses, unless the key table has row-level security.
+//     the rows of all keys, unless the key table has row-level security.
 //   - Middleware outside of ours sees an empty r.Pattern.
 //   - A client disconnect cancels the handler's context only in at-most-once mode, and only after a
 //     Flush. If the client disconnected before the first Flush, the handler gets 10 seconds to
 //     finish its response for the retry.
 //
 // It also affects the response:
-//   - PostgreSQL reorders the fields of JSON, which breaks .NET's polymorphic types. To keep the
-//     bytes, run SELECT idempotency.idempotency_configure('jsonb_limit', '1'). A flushed response
-//     is sent before it is stored, so only its replay is reformatted.
+//   - A stored response gets Cache-Control: no-store, unless the handler has set that header. A
+//     flushed response is sent before it is stored, so only its replay gets the header.
 //   - A replay includes trailers, but not cookies.
 //   - In at-most-once mode, retries get a 409 response_not_kept after Hijack, a response above 64
 //     MB, or a flushed response that is interrupted or exceeds 1 MiB.

@@ -145,11 +145,11 @@ func (e *exchange) open(
 
 	values := &lentValues{Context: context.WithoutCancel(r.Context())}
 	defer values.areGone.Store(true)
-	holder := e.newHolder(r, values, report, rules, opening{
-		sender:       from,
-		Key:          keyOf(r),
-		Action:       actionOf(r),
-		fingerprints: hashes,
+	sealed := newSealedRequest(e.once.secrets, report, from.principal(), hashes)
+	holder := e.newHolder(r, values, report, rules, sealed, opening{
+		sender: from,
+		Key:    keyOf(r),
+		Action: actionOf(r),
 
 		ExistingHandler: true,
 	})
@@ -177,7 +177,8 @@ func (e *exchange) open(
 }
 
 func (e *exchange) newHolder(
-	r *http.Request, values *lentValues, report reporter, rules Rules, request opening,
+	r *http.Request, values *lentValues, report reporter, rules Rules,
+	sealed *sealedRequest, request opening,
 ) holder {
 	once := e.once
 	if rules.TTL != 0 {
@@ -186,11 +187,13 @@ func (e *exchange) newHolder(
 	if rules.Atomic == nil {
 		request.Attempt = randomUUID()
 		return &attempt{
-			store: &once.store, background: &once.background, report: report, opening: request,
+			store: &once.store, background: &once.background, report: report,
+			opening: request, sealed: sealed,
 		}
 	}
 	t := &transaction{
-		store: &once.store, values: values, turns: &once.turns, report: report, opening: request,
+		store: &once.store, values: values, turns: &once.turns, report: report,
+		opening: request, sealed: sealed,
 		database: rules.Atomic, cancelHandler: e.hangUp.cancel, caller: make(chan struct{}, 1),
 	}
 	t.deadline, _ = r.Context().Deadline()
@@ -256,7 +259,7 @@ func (e *exchange) end(hasReturned bool) {
 // finish stores the handler's response, and then sends it.
 func (a *attempt) finish(e *exchange, result *claimResult, hasReturned bool) {
 	recorded := e.response.recorded()
-	ending := endingOf(recorded, result.rules, hasReturned)
+	ending := endingOf(recorded, result.rules, hasReturned, a.sealed)
 	isSilent := hasReturned && recorded.status == 0
 	if isSilent {
 		a.report.warn("the handler wrote no response, so retries get " +
@@ -280,11 +283,11 @@ func (a *attempt) finish(e *exchange, result *claimResult, hasReturned bool) {
 		e.response.replace(a.report.refusal(closed))
 		return
 	}
-	e.response.release(closed)
+	e.response.release(headersToAdd(ending, closed))
 }
 
 // endingOf describes the handler's response or panic for idempotency_close.
-func endingOf(response recording, rules Rules, hasReturned bool) ending {
+func endingOf(response recording, rules Rules, hasReturned bool, sealed *sealedRequest) ending {
 	if !hasReturned {
 		return ending{Status: 500, Temporary: slices.Contains(rules.TemporaryStatuses, 500)}
 	}
@@ -310,7 +313,7 @@ func endingOf(response recording, rules Rules, hasReturned bool) ending {
 			end.Headers = http.Header{"Location": {""}}
 		}
 	default:
-		end.Headers, end.body = headersToStore(response), response.body
+		end = sealed.seal(end, headersOfHandler(response), response.body)
 	}
 	return end
 }

@@ -1,4 +1,4 @@
-// Which headers of a response are stored, and how their bytes get through JSON.
+// Which headers of a response are stored, and which ones a client gets.
 
 package idempotency
 
@@ -7,33 +7,74 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"unicode/utf8"
 )
 
-// headersToStore leaves out cookies, and what earlier middleware sets anew for each request. A
-// trailer gets the prefix with which net/http sends it as a trailer again.
-func headersToStore(response recording) http.Header {
-	stored := http.Header{"Content-Type": {""}} // without a type, PostgreSQL would assume JSON
-	add := func(name string, values []string) {
-		isCookie := strings.EqualFold(strings.TrimPrefix(name, http.TrailerPrefix), "Set-Cookie")
-		if len(values) > 0 && !isCookie {
-			stored[name] = make([]string, len(values))
-			for i, value := range values {
-				stored[name][i] = toStoredText(value)
-			}
-		}
-	}
+// headersOfHandler leaves out what earlier middleware sets anew for each request. A trailer gets
+// the prefix with which net/http sends it as a trailer again.
+func headersOfHandler(response recording) http.Header {
+	headers := http.Header{}
 	for name, values := range response.headers {
 		name = http.CanonicalHeaderKey(name)
 		isNew := !slices.Equal(values, response.earlierHeaders[name])
-		if isNew || name == "Content-Type" {
-			add(name, values)
+		if len(values) > 0 && (isNew || name == "Content-Type") {
+			headers[name] = values
 		}
 	}
 	for name, values := range response.trailers {
-		add(http.TrailerPrefix+name, values)
+		if len(values) > 0 && !strings.EqualFold(name, "Set-Cookie") {
+			headers[http.TrailerPrefix+name] = values
+		}
 	}
-	return stored
+	return headers
+}
+
+// isOmitted reports whether a replay lacks this header, because it describes one connection, one
+// browser, or the time of the first response. The name is in lower case.
+func isOmitted(name string) bool {
+	switch name {
+	case "connection", "content-length", "correlation-id", "date", "keep-alive", "retry-after",
+		"server", "set-cookie", "trailer", "transfer-encoding", "upgrade", "x-powered-by":
+		return true
+	}
+	return strings.HasPrefix(name, "ratelimit") || strings.HasPrefix(name, "x-ratelimit")
+}
+
+func headersToSeal(headers http.Header) []headerLine {
+	var lines []headerLine
+	for name, values := range headers {
+		if name = strings.ToLower(name); !isOmitted(name) {
+			lines = append(lines, headerLine{name, strings.Join(values, ", ")})
+		}
+	}
+	return lines
+}
+
+// headersToReplay drops the cookies that another of our libraries can have sealed.
+func headersToReplay(lines []headerLine, isReplay bool) map[string]string {
+	headers := map[string]string{}
+	for _, line := range lines {
+		if name, isTrailer := strings.CutPrefix(line.name, "trailer:"); isTrailer {
+			headers[http.TrailerPrefix+http.CanonicalHeaderKey(name)] = line.value
+		} else if !isOmitted(line.name) {
+			headers[http.CanonicalHeaderKey(line.name)] = line.value
+		}
+	}
+	if isReplay {
+		headers["Idempotent-Replay"] = "true"
+	}
+	return headers
+}
+
+// headersToAdd makes the first response equal to its replays. For a sealed response, the headers
+// that idempotency_close returns are only stand-ins.
+func headersToAdd(end ending, closed reply) map[string]string {
+	switch {
+	case closed.next != "stored":
+		return nil
+	case end.Secret:
+		return closed.headers
+	}
+	return end.addedHeaders
 }
 
 // trailersOf finds the trailers in the headers that a handler has left at its end.
@@ -53,43 +94,16 @@ func trailersOf(sent, final http.Header) http.Header {
 	return trailers
 }
 
-// addStoredHeaders adds what PostgreSQL has added or changed. PostgreSQL joins the lines of a
-// header, which is no reason to change the first response.
-func addStoredHeaders(headers http.Header, stored map[string]string) {
-	for name, value := range stored {
-		value = fromStoredText(value)
-		isSame := value == strings.Join(headers.Values(name), ", ")
-		if value != "" && !isSame && !strings.HasPrefix(name, http.TrailerPrefix) {
-			headers.Set(name, value)
-		}
-	}
-}
-
 func replaceHeaders(headers, with http.Header) {
 	clear(headers)
 	maps.Copy(headers, with)
 }
 
-// In a value that is not UTF-8, all of our libraries store the bytes from 0x80 as U+EF80 to U+EFFF.
+// If a header in a plain row is not UTF-8, its bytes from 0x80 are stored as U+EF80 to U+EFFF.
 const standInBase = 0xef00
 
 func isStandIn(character rune) bool {
 	return standInBase+0x80 <= character && character <= standInBase+0xff
-}
-
-func toStoredText(value string) string {
-	if utf8.ValidString(value) && !strings.ContainsFunc(value, isStandIn) {
-		return value
-	}
-	var text strings.Builder
-	for _, b := range []byte(value) {
-		if b < utf8.RuneSelf {
-			text.WriteByte(b)
-		} else {
-			text.WriteRune(standInBase + rune(b))
-		}
-	}
-	return text.String()
 }
 
 func fromStoredText(text string) string {

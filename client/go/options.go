@@ -3,8 +3,11 @@
 package idempotency
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
+	"os"
 	"time"
 )
 
@@ -22,6 +25,13 @@ type Options struct {
 	// different tenants can have the same id, because they would otherwise share their keys. An
 	// empty id is a tenant too. Keys that were stored without a tenant do not replay with one.
 	Tenant func(*http.Request) (id string, ok bool)
+
+	// Secret encrypts the stored responses and keys the fingerprints, so that a dump of the
+	// database reveals neither a token nor a password. The default is the environment variable
+	// IDEMPOTENCY_SECRET. It needs at least 32 bytes, such as those of "openssl rand -hex 32", and
+	// the same lasting value in every process. To rotate it, list several with commas: the first
+	// encrypts new responses, and the others still replay theirs.
+	Secret string
 
 	// Routes returns the rules for a request with a key. If Routes is nil, no rules apply.
 	Routes func(*http.Request) Rules
@@ -65,6 +75,24 @@ type Options struct {
 	// Logger gets failures and unknown outcomes as errors, and advice as warnings. The default is
 	// [slog.Default].
 	Logger *slog.Logger
+}
+
+// Format hides the secret when the options are printed or logged.
+func (o Options) Format(state fmt.State, verb rune) {
+	if o.Secret != "" {
+		o.Secret = "(hidden)"
+	}
+	type fields Options // without this method
+	fmt.Fprintf(state, fmt.FormatString(state, verb), fields(o))
+}
+
+func (o Options) secrets() ([]*secret, error) {
+	for _, list := range []string{o.Secret, os.Getenv("IDEMPOTENCY_SECRET")} {
+		if secrets, err := secretsIn(list); err != nil || len(secrets) > 0 {
+			return secrets, err
+		}
+	}
+	return nil, errors.New("there is no secret to encrypt the stored responses. " + howToSetSecret)
 }
 
 // Rules say how the requests of one route differ from the others.

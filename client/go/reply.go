@@ -4,7 +4,9 @@ package idempotency
 
 import (
 	"encoding/json"
+	"maps"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -17,24 +19,39 @@ type reply struct {
 
 	claim     *claim        // if next is run
 	waitLimit time.Duration // how long to open again while the reply allows waiting
+	errorURL  string        // the type of a problem, with the placeholder {code}
+
+	storedFingerprint string // if the key was refused because another secret, or none, has made it
 
 	hasLostKey bool // a close has not found the mark that its attempt had committed
 }
 
 func problem(status int, code, detail string) reply {
-	return problemOfType("about:blank", status, code, detail)
+	return problemWith("about:blank", status, code, map[string]any{"detail": detail})
 }
 
-func problemOfType(address string, status int, code, detail string) reply {
-	body := asJSON(map[string]any{
-		"type":   address,
+const otherSecretReason = "other_secret"
+
+// otherSecret is the problem that idempotency_open returns for a key under another secret. The
+// first request may have had its effect, so the client must not be told to use a new key.
+func otherSecret(errorURL string) reply {
+	return problemWith(errorURL, http.StatusConflict, outcomeUnknown, map[string]any{
+		"reason": otherSecretReason,
+		"detail": "This server cannot read the first request with this Idempotency-Key. " +
+			"Check its result before you send a new key.",
+	})
+}
+
+func problemWith(errorURL string, status int, code string, members map[string]any) reply {
+	document := map[string]any{
+		"type":   strings.ReplaceAll(errorURL, "{code}", code),
 		"title":  http.StatusText(status),
 		"status": status,
-		"detail": detail,
 		"code":   code,
-	})
+	}
+	maps.Copy(document, members)
 	headers := map[string]string{"Content-Type": "application/problem+json"}
-	return reply{status: status, headers: headers, body: []byte(body)}
+	return reply{status: status, headers: headers, body: []byte(asJSON(document))}
 }
 
 func (r reply) isReplay() bool {
@@ -67,8 +84,8 @@ func (r reply) send(w http.ResponseWriter) {
 	w.Header().Del("Content-Type") // a middleware may have set these two for another body
 	w.Header().Del("Content-Length")
 	for name, value := range r.headers {
-		if value != "" {
-			w.Header().Set(name, fromStoredText(value))
+		if value != "" || name != "Content-Type" {
+			w.Header().Set(name, value)
 		}
 	}
 	w.WriteHeader(r.status)

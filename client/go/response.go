@@ -198,15 +198,13 @@ func (h *heldResponse) recorded() recording {
 	return recorded
 }
 
-// release sends the handler's response, with the headers and the body that the close has returned.
-func (h *heldResponse) release(closed reply) {
+// release sends the handler's response, with these headers of ours.
+func (h *heldResponse) release(added map[string]string) {
 	h.lock.Lock()
 	defer h.lock.Unlock()
 	if h.mode == holding && h.status != 0 {
-		addStoredHeaders(h.headers, closed.headers)
-		if closed.body != nil { // PostgreSQL can respell JSON
-			h.body = closed.body
-			h.headers.Del("Content-Length")
+		for name, value := range added {
+			h.headers.Set(name, value)
 		}
 		h.sendHeld()
 	}

@@ -41,6 +41,21 @@ func (once *AtMostOnce) tenantOf(r *http.Request) string {
 	return id
 }
 
+// principal returns the UUID that idempotency_open derives from the sender.
+func (s sender) principal() string {
+	user, isUUID := canonicalUUID(s.User)
+	if !isUUID {
+		user = s.User
+	}
+	switch {
+	case s.Tenant != "":
+		return deriveKey("user", s.Tenant, user)
+	case isUUID:
+		return user
+	}
+	return deriveKey("user", user)
+}
+
 // describe names the sender in the log.
 func (s sender) describe() string {
 	if s.Tenant == "" {

@@ -51,7 +51,8 @@ test_migration() { # LABEL
   test_that "$1 installs" run_example "$1"
   test_that "$1: the service gets access" run_example go-grant
   read -ra settings < <(tests/support/manual.py example go-environment)
-  start_http_server env "${settings[@]}" "$shop/hello" -listen 127.0.0.1:0
+  start_http_server env -u IDEMPOTENCY_SECRET "${settings[@]}" \
+    bash -e -c "$(tests/support/manual.py example go-secret)"'; exec "$0" -listen 127.0.0.1:0' "$shop/hello"
   test_that "$1: the example takes an order" gets_order first 1
   test_that "$1: the retry is replayed" gets_order first 1
   test_that "$1: the schema idempotency has one key" is 1 "$as_app" 'SELECT count(*) FROM idempotency.idempotency_keys'

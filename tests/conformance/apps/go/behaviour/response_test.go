@@ -94,10 +94,11 @@ func TestResponseThatIsNotStoredIsAsWithoutAKey(t *testing.T) {
 
 func TestResponseThatPostgreSQLRefusesStillClosesItsKey(t *testing.T) {
 	s := newShop(t, idempotency.Options{})
-	s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
-		w.Header()["Not\x00JSONB"] = []string{"1"} // net/http drops this header
-		created(w, r)
-	})
+	const alter = "ALTER TABLE idempotency.idempotency_keys "
+	must(s.keys.Exec(alter +
+		"ADD CONSTRAINT no_body CHECK (NOT response_body ? 'base64') NOT VALID"))
+	defer func() { must(s.keys.Exec(alter + "DROP CONSTRAINT no_body")) }()
+	s.serveWrapped(created)
 	s.expectAsWithoutAKey("/", "")
 	s.expectProblem(s.post("/", s.key, ""), 409, "response_not_kept")
 	expect(t, "lines", len(s.log.with("the response was not stored")), 1)

@@ -3,7 +3,6 @@
 package behaviour
 
 import (
-	"bytes"
 	"crypto/rand"
 	"database/sql"
 	"encoding/json"
@@ -141,14 +140,6 @@ func (s *shop) post(path, key, body string, headers ...string) response {
 	defer sent.Body.Close()
 	content := must(io.ReadAll(sent.Body))
 	<-s.ended
-	mediaType := strings.TrimSuffix(sent.Header.Get("Content-Type"), "; charset=utf-8")
-	if mediaType == "application/json" && json.Valid(content) {
-		// PostgreSQL respells JSON, and its type, whose only charset is UTF-8.
-		sent.Header.Set("Content-Type", mediaType)
-		var compact bytes.Buffer
-		json.Compact(&compact, content)
-		content = compact.Bytes()
-	}
 	isReplay := sent.Header.Get("Idempotent-Replay") == "true"
 	for _, name := range []string{"Date", "Content-Length", "Cache-Control", "Idempotent-Replay"} {
 		sent.Header.Del(name)
