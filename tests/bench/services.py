@@ -154,6 +154,7 @@ def running_service(
         environment = {
             **os.environ,
             **workload.STATEMENTS_OF_WAYS.get(way, {}),
+            "IDEMPOTENCY_SECRET": (ROOT / "tests/support/secrets.txt").read_text(),
             "LIBRARY": library,
             "WAY": way,
             "HANDLERS": str(handlers),
