@@ -6,7 +6,7 @@ FROM postgres:$PG_MAJOR-trixie AS production
 ARG PG_MAJOR
 COPY . /tmp/source
 # The extension has to run with this image's libstdc++, so Debian's compiler builds it. Debian's CMake is too old.
-RUN tools="g++ libcli11-dev libpq-dev libssl-dev libyaml-cpp-dev make nlohmann-json3-dev pkg-config postgresql-server-dev-$PG_MAJOR python3-venv" && \
+RUN tools="g++ libcli11-dev libpq-dev libssl-dev libyaml-cpp-dev make nlohmann-json3-dev pkg-config postgresql-server-dev-$PG_MAJOR python3-venv zlib1g-dev" && \
     apt-get update && \
     apt-get install -y --no-install-recommends postgresql-$PG_MAJOR-cron $tools && \
     python3 -m venv /tmp/source/venv && . /tmp/source/venv/bin/activate && pip install --no-cache-dir 'cmake>=4.4' && \

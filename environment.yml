@@ -22,3 +22,4 @@ dependencies:
   - prometheus-cpp
   - python >=3.15
   - yaml-cpp
+  - zlib

@@ -78,7 +78,8 @@ public:
                     .create_principals = options.create_principals,
                     .header = options.header,
                     .key_format = options.key_format,
-                    .existing_handlers = true}),
+                    .existing_handlers = true,
+                    .secret = options.secret}),
           threads_(threads) {}
 
     /// Responds to one request, as AtMostOnce::handle does. It ignores Asio's cancellation, which would leave the key
@@ -164,7 +165,7 @@ private:
                 } else {
                     context.emplace(exchange.context());
                     http::Response response = co_await handler(*context);
-                    next = exchange.handled(with_empty_type(std::move(response)), *context);
+                    next = exchange.handled(std::move(response), *context);
                 }
             } catch (...) {
                 if (std::holds_alternative<own_commits::Handle>(next)) {
@@ -178,7 +179,7 @@ private:
         if (handler_exception) {
             std::rethrow_exception(handler_exception);
         }
-        co_return without_empty_type(std::get<own_commits::Respond>(std::move(next)).response);
+        co_return std::get<own_commits::Respond>(std::move(next)).response;
     }
 
     static asio::awaitable<void> sleep(std::chrono::microseconds duration) {
@@ -210,21 +211,6 @@ private:
             row.push_back(rows[0][column].as<std::optional<std::string>>());
         }
         return row;
-    }
-
-    /// PostgreSQL would store a body without a Content-Type as JSON. An empty type prevents that.
-    static http::Response with_empty_type(http::Response response) {
-        if (!response.body.empty() && !response.headers.get("Content-Type")) {
-            response.headers.add("Content-Type", "");
-        }
-        return response;
-    }
-
-    static http::Response without_empty_type(http::Response response) {
-        if (response.headers.get("Content-Type") == "") {
-            response.headers.remove("Content-Type");
-        }
-        return response;
     }
 
     idempotency::Pool& pool_;

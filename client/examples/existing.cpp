@@ -1,4 +1,5 @@
 // A service on cpp-httplib and plain libpq. Its handler knows nothing of keys, and AtMostOnce makes it safe to retry.
+// Before you start it: export IDEMPOTENCY_SECRET=$(openssl rand -hex 32)
 #include <idempotency/adapters/at_most_once_httplib.hpp>
 
 #include <libpq-fe.h>

@@ -2,6 +2,7 @@
 // service. It suits the simple API of oat++, and not the asynchronous one, because AtMostOnce blocks.
 //
 // Compile it as C++23, with the flags of oat++ and those of `pkg-config --cflags --libs idempotency libpq`.
+// Before you start it: export IDEMPOTENCY_SECRET=$(openssl rand -hex 32)
 #include <idempotency/at_most_once.hpp>
 
 #include <libpq-fe.h>

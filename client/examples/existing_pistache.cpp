@@ -1,6 +1,7 @@
 // A service on Pistache and plain libpq, which AtMostOnce makes safe to retry. Copy the first part into your service.
 //
 //     g++ -std=c++23 existing_pistache.cpp $(pkg-config --cflags --libs idempotency libpistache libpq) -pthread
+//     export IDEMPOTENCY_SECRET=$(openssl rand -hex 32)
 //
 // With the Pistache of Debian 12, add -Wno-template-body, because GCC finds an error in one of its unused templates.
 #include <idempotency/at_most_once.hpp>

@@ -1,6 +1,7 @@
 // A service on libpqxx and a server that has no adapter, here POCO. Copy the part "The glue", and change its first
 // three functions.
 // If your server streams a body later, call Database::context().mark_streamed_response(). Usage: other_server CONNINFO
+// Before you start it: export IDEMPOTENCY_SECRET=$(openssl rand -hex 32)
 //
 //   Here                                   In Crow
 //   Request, Response                      crow::request, crow::response

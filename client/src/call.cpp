@@ -1,5 +1,5 @@
-// The work that both modes (one transaction and own commits) do for each request: find its key, finish its response,
-// run its hooks, and report to the log.
+// The work that both modes (one transaction and own commits) do for each request: find its key, seal and finish its
+// response, run its hooks, and report to the log.
 #include "call.hpp"
 
 #include <algorithm>
@@ -15,6 +15,27 @@
 
 namespace idempotency::protocol {
 namespace {
+
+/// The second adoption is for a key that another process has replaced between our calls of idempotency_open.
+constexpr int most_adoptions = 2;
+
+constexpr std::string_view where_secrets_are = "IDEMPOTENCY_SECRET or the option secret (Stage reads only the option)";
+
+std::string advice_to_add_secret(const std::string& label) {
+    return "This process lacks the secret with the label " + label + ". Add it, after a comma, to " +
+           std::string(where_secrets_are);
+}
+
+/// The problem that idempotency_open returns for a key under another secret. The first request may have had its effect,
+/// so the client must neither get a second run, nor be told to use a new key.
+Problem other_secret(const store::Installation& installation) {
+    Problem problem{409, "outcome_unknown",
+                    "This server cannot read the first request with this Idempotency-Key. Check its result before you"
+                    " send a new key."};
+    problem.members.emplace("reason", "other_secret");
+    problem.type = store::type_of_problem(installation, problem.code);
+    return problem;
+}
 
 Problem content_too_large(const Operation& operation) {
     return {413, "content_too_large", "The body can have at most " + std::to_string(operation.body_limit) + " bytes."};
@@ -104,9 +125,12 @@ std::optional<Problem> Call::find_key() {
         return content_too_large(operation);
     }
     key = header.value_or("");  // idempotency_open refuses an empty key
-    fingerprints_ = is_above_limit ? fingerprints_of_bytes(http) : fingerprints_of(http, operation.ignored_fields);
-    if (!operation.ignored_fields.empty()) {
-        held_back_ = std::exchange(fingerprints_.older, {});
+    Fingerprints hashes =
+        is_above_limit ? fingerprints_of_bytes(http) : fingerprints_of(http, operation.ignored_fields);
+    if (service->secrets.empty()) {
+        plain_fingerprints_ = std::move(hashes);
+    } else {
+        sealed_.emplace(service->secrets, operation, owner(), std::move(hashes));
     }
     return std::nullopt;
 }
@@ -122,20 +146,77 @@ Problem Call::refuse_key_without_user() const {
 }
 
 store::Opening Call::opening() const {
-    return {operation, service->options, actor, key.value(), fingerprints_, correlation_id};
+    const Fingerprints& fingerprints = sealed_ ? sealed_->fingerprints() : plain_fingerprints_;
+    return {operation, service->options, actor, key.value(), fingerprints, correlation_id, is_sealed()};
 }
 
-bool Call::add_older_fingerprints(const store::Result& opened) {
-    if (held_back_.empty() || !store::is_reuse(opened)) {
-        return false;
+bool Call::adopt_secret(const store::Result& opened) {
+    const std::optional<std::string> stored = store::fingerprint_of_other_secret(opened);
+    const bool has_adopted = stored && sealed_ && adoptions_ < most_adoptions && sealed_->adopt(*stored);
+    adoptions_ = has_adopted ? adoptions_ + 1 : 0;
+    const std::optional<std::string> label = stored ? sealing::label_of_fingerprint(*stored) : std::nullopt;
+    if (label && !has_secret(*label)) {
+        warn_of_unreadable_row(advice_to_add_secret(*label));
     }
-    fingerprints_.older = std::exchange(held_back_, {});
-    return true;
+    return has_adopted;
 }
 
-std::string Call::scoped_key() const {
-    return actor.principal_id.value().to_string() + (actor.as_guest ? actor.as_guest->id_sha256 : "") + key.value();
+Query Call::close(const store::Installation& installation, const std::string& claim, const http::Response& response,
+                  store::Ending ending, std::optional<std::string_view> step) const {
+    if (ending.is_incomplete) {
+        return store::close(installation, claim, {response.status, {}, {}}, ending);
+    }
+    if (!sealed_ || ending.is_secret) {  // PostgreSQL never gets a one-time secret, so there is nothing to seal
+        return store::close(installation, claim, response, ending);
+    }
+    if (step) {
+        return store::close(installation, claim, sealed_->seal_step(*step, response.body), ending);
+    }
+    ending.resource_id = sealing::resource_id_of(response);
+    return store::close(installation, claim, sealed_->seal(response), ending);
 }
+
+void Call::apply(store::Result stored, bool is_secret, http::Response& response) const {
+    if (sealed_ && !is_secret) {
+        sealed_->add_our_headers(response);
+    } else {
+        store::apply(std::move(stored), response);
+    }
+}
+
+http::Response Call::response_in(store::Result result, const store::Installation& installation,
+                                 std::optional<std::string_view> step) const {
+    const bool is_unexplained = store::is_refused_for_secret(result) && !result.claim;
+    http::Response response = store::response_in(std::move(result));
+    if (is_unexplained) {
+        warn_of_unreadable_row("It was changed, or belongs to another secret. Check " + std::string(where_secrets_are));
+    }
+    const std::optional<std::string> label = sealing::label_of_body(response.body);
+    if (!label) {  // a refusal, a plain row, or a response that an operator has settled
+        return response;
+    }
+    if (!has_secret(*label)) {
+        warn_of_unreadable_row(advice_to_add_secret(*label));
+    } else if (std::optional<http::Response> unsealed = sealed_->unseal(response, step)) {
+        return *std::move(unsealed);
+    } else {
+        warn_of_unreadable_row("It was changed, or was copied from another key");
+    }
+    return other_secret(installation).to_response(correlation_id);
+}
+
+void Call::warn_of_unreadable_row(const std::string& explanation) const {
+    service->warn_each_time(operation.action,
+                            "a retry got a 409 outcome_unknown, because the row of its key cannot be opened. " +
+                                explanation + " (correlation id " + correlation_id + ")");
+}
+
+/// Guests share a principal, so a guest's id is part of the owner.
+std::string Call::owner() const {
+    return actor.principal_id.value().to_string() + (actor.as_guest ? actor.as_guest->id_sha256 : "");
+}
+
+std::string Call::scoped_key() const { return owner() + key.value(); }
 
 BasicContext Call::context(int attempt) const { return {operation, actor, correlation_id, key, attempt, id}; }
 

@@ -14,6 +14,7 @@
 
 #include "idempotency/context.hpp"
 #include "idempotency/error.hpp"
+#include "sealed_request.hpp"
 #include "service.hpp"
 #include "store.hpp"
 
@@ -47,9 +48,27 @@ struct Call {
     /// What idempotency_open needs to know about the request, which must have a key.
     [[nodiscard]] store::Opening opening() const;
 
-    /// Adds the fingerprints that were held back to opening(), if idempotency_open has refused the key without them.
-    /// @return whether it has added any, so that the exchange has to open again
-    [[nodiscard]] bool add_older_fingerprints(const store::Result& opened);
+    [[nodiscard]] bool is_sealed() const noexcept { return sealed_.has_value(); }
+
+    /// Takes each reply of idempotency_open. If the key belongs to another of our secrets, or has a plain fingerprint,
+    /// this changes opening() to match.
+    /// @return whether it has done so, so that the exchange has to open again
+    [[nodiscard]] bool adopt_secret(const store::Result& opened);
+
+    /// The query that passes the handler's response to idempotency_close, sealed if the service has a secret.
+    /// @param step the name of the step, if the response holds a step's result
+    [[nodiscard]] Query close(const store::Installation& installation, const std::string& claim,
+                              const http::Response& response, store::Ending ending,
+                              std::optional<std::string_view> step = {}) const;
+
+    /// Makes the handler's response equal to its replays, once PostgreSQL has stored it.
+    /// @param is_secret whether the response has a one-time secret
+    void apply(store::Result stored, bool is_secret, http::Response& response) const;
+
+    /// The replay or the refusal in a reply of PostgreSQL. A replay that cannot be unsealed becomes a 409.
+    /// @param step the name of the step, if the reply holds a step's result
+    [[nodiscard]] http::Response response_in(store::Result result, const store::Installation& installation,
+                                             std::optional<std::string_view> step = {}) const;
 
     /// The key together with its owner, which is the same for a request and its retries. The request must have a key.
     [[nodiscard]] std::string scoped_key() const;
@@ -103,11 +122,14 @@ struct Call {
 private:
     std::optional<Problem> find_key();
     [[nodiscard]] Problem refuse_key_without_user() const;
+    [[nodiscard]] std::string owner() const;
+    [[nodiscard]] bool has_secret(std::string_view label) const { return sealed_ && sealed_->has_secret(label); }
+    void warn_of_unreadable_row(const std::string& explanation) const;
 
-    Fingerprints fingerprints_;
-    /// The older fingerprints of an operation with ignored fields, which we send only if the current one does not
-    /// match. They include the ignored fields, so they could reveal a card number in PostgreSQL's log.
-    std::vector<std::string> held_back_;
+    // A request with a key has one of these two, depending on whether the service has a secret.
+    Fingerprints plain_fingerprints_;
+    std::optional<sealing::SealedRequest> sealed_;
+    int adoptions_ = 0;  ///< how many replies of idempotency_open in a row have made us change the secret
     std::shared_ptr<const Operation> kept_operation_;
     std::shared_ptr<const http::Request> kept_request_;
 };

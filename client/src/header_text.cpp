@@ -46,4 +46,49 @@ std::string bytes_of_header(std::string_view text) {
     return bytes;
 }
 
+std::string utf8_of_latin1(std::string_view bytes) {
+    std::string text;
+    for (const char c : bytes) {
+        const auto byte = static_cast<unsigned char>(c);
+        if (byte < 0x80) {
+            text += c;
+        } else {
+            text += byte < 0xC0 ? '\xC2' : '\xC3';
+            text += static_cast<char>(byte & ~0x40);
+        }
+    }
+    return text;
+}
+
+std::string latin1_of_utf8(std::string_view text) {
+    std::string bytes;
+    while (!text.empty()) {
+        if (text.size() >= 2 && (text[0] == '\xC2' || text[0] == '\xC3')) {
+            bytes += static_cast<char>(text[0] == '\xC3' ? text[1] | 0x40 : text[1]);
+            text.remove_prefix(2);
+        } else {
+            bytes += text.front();
+            text.remove_prefix(1);
+        }
+    }
+    return bytes;
+}
+
+std::string lower_case_header_name(std::string_view name) {
+    std::string lower;
+    for (const char c : name) {
+        lower += c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
+    }
+    return lower;
+}
+
+std::string capitalized_header_name(std::string_view name) {
+    std::string capitalized;
+    for (const char c : name) {
+        const bool begins_word = capitalized.empty() || capitalized.back() == '-';
+        capitalized += begins_word && c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c;
+    }
+    return capitalized == "Etag" ? "ETag" : capitalized;
+}
+
 }  // namespace idempotency

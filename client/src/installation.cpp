@@ -60,14 +60,25 @@ protocol::Query read_settings(const Installation& installation) {
     return {
         "SELECT (1000 * extract(epoch FROM "
         "coalesce(nullif(pg_catalog.current_setting('lock_timeout')::interval, '0'), " +
-        setting + "('wait_timeout')::interval)))::bigint::pg_catalog.text, pg_catalog.replace(" + setting +
-        "('error_url'), '{code}', 'request_in_progress'), " + installation.schema + ".idempotency_version()"};
+        setting + "('wait_timeout')::interval)))::bigint::pg_catalog.text, " + setting + "('error_url'), " +
+        installation.schema + ".idempotency_version()"};
 }
 
 void add_settings(Installation& installation, const protocol::Values& row) {
     require_version(row.at(2).value());
     installation.wait_limit = std::chrono::milliseconds(std::stoll(row.at(0).value()));
-    installation.in_progress_url = row.at(1).value();
+    installation.error_url = row.at(1).value();
+}
+
+std::string type_of_problem(const Installation& installation, std::string_view code) {
+    return filled_in(installation.error_url, "{code}", code);
+}
+
+std::string filled_in(std::string text, std::string_view placeholder, std::string_view value) {
+    for (std::size_t at = 0; (at = text.find(placeholder, at)) != std::string::npos; at += value.size()) {
+        text.replace(at, placeholder.size(), value);
+    }
+    return text;
 }
 
 std::optional<std::string> objection_to(const std::string& version) {

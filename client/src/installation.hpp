@@ -4,6 +4,7 @@
 #include <chrono>
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "idempotency/service.hpp"
 
@@ -14,7 +15,7 @@ struct Installation {
     std::string schema;                            ///< quoted
     bool is_binary = false;                        ///< whether rows come in PostgreSQL's binary format
     std::chrono::milliseconds wait_limit{10'000};  ///< how long a concurrent retry waits for the first request
-    std::string in_progress_url = "about:blank";   ///< the problem type of the 409 request_in_progress
+    std::string error_url = "about:blank";         ///< the type of a problem, with the placeholder {code}
     std::string role = {};                         ///< the quoted database role of the service; only for the log
 };
 
@@ -35,6 +36,12 @@ struct Installation {
 /// Completes an Installation with the row of read_settings().
 /// @throws ProgramError with advice, if pg_idempotency is too old
 void add_settings(Installation& installation, const protocol::Values& row);
+
+/// The member `type` of a problem with this code, as PostgreSQL would write it.
+[[nodiscard]] std::string type_of_problem(const Installation& installation, std::string_view code);
+
+/// Replaces each `placeholder` in a template, such as the setting error_url or Operation::location.
+[[nodiscard]] std::string filled_in(std::string text, std::string_view placeholder, std::string_view value);
 
 /// Says why this library cannot work with a result of idempotency_version(), and what to type.
 /// @return nothing if the version is new enough

@@ -9,7 +9,7 @@ namespace idempotency {
 std::optional<std::string> advice_for(const http::Response& refusal, bool marks_first, const std::string& principals) {
     using nlohmann::json;
     const json problem = json::parse(refusal.body, nullptr, false);
-    if (!problem.is_object()) {
+    if (!problem.is_object() || problem.value("reason", "") == "other_secret") {  // Call has logged which secret it is
         return std::nullopt;
     }
     const bool is_unknown = problem.value("code", "") == "outcome_unknown";

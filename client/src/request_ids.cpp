@@ -25,11 +25,15 @@ Uuid stored_key_of(const Actor::Guest& guest, const Uuid& given) {
 
 }  // namespace
 
-Uuid random_uuid() {
-    Uuid random;
-    if (getentropy(random.bytes.data(), random.bytes.size()) != 0) {
+void fill_with_random(std::span<std::uint8_t> bytes) {
+    if (getentropy(bytes.data(), bytes.size()) != 0) {
         throw std::runtime_error("the system has no random numbers");
     }
+}
+
+Uuid random_uuid() {
+    Uuid random;
+    fill_with_random(random.bytes);
     random.bytes[6] = static_cast<std::uint8_t>((random.bytes[6] & 0x0F) | 0x40);
     random.bytes[8] = static_cast<std::uint8_t>((random.bytes[8] & 0x3F) | 0x80);
     return random;

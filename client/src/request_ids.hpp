@@ -1,7 +1,9 @@
 // Reads a request's Idempotency-Key and correlation id, and makes random UUIDs and the names of our savepoints.
 #pragma once
 
+#include <cstdint>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -9,6 +11,10 @@
 #include "idempotency/http.hpp"
 
 namespace idempotency {
+
+/// @param bytes at most 256
+/// @throws std::runtime_error if the system has no random numbers
+void fill_with_random(std::span<std::uint8_t> bytes);
 
 /// @throws std::runtime_error if the system has no random numbers
 [[nodiscard]] Uuid random_uuid();

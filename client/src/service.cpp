@@ -3,6 +3,7 @@
 #include "service.hpp"
 
 #include <cstdio>
+#include <cstdlib>
 
 #include "program_error.hpp"
 #include "response_checks.hpp"
@@ -27,8 +28,29 @@ void tell(Observer* observer, Tell what) noexcept {
 Options completed(Options options, std::string_view header, std::string_view key_format) {
     options.header = header;
     options.key_format = key_format;
+    options.secret = {};  // it would dangle, and State::secrets has all that we need
     options.transaction_without_key &= !options.existing_handlers;
     return options;
+}
+
+/// Handlers that were written without keys can return anything, such as a token, so their responses are always sealed.
+/// Other services keep the specification's plain row, unless their options ask for more.
+std::vector<sealing::Secret> secrets_of(const Options& options) {
+    const bool always_seals = options.existing_handlers || options.atomic == false;
+    if (!always_seals && options.secret.empty()) {
+        return {};
+    }
+    std::vector<sealing::Secret> secrets = sealing::secrets_in(options.secret);
+    if (secrets.empty() && always_seals) {
+        // NOLINTNEXTLINE(concurrency-mt-unsafe): unsafe only while the application changes its environment
+        const char* const variable = std::getenv("IDEMPOTENCY_SECRET");
+        secrets = sealing::secrets_in(variable != nullptr ? variable : "");
+    }
+    if (secrets.empty()) {
+        throw ProgramError("there is no secret to encrypt the stored responses. " +
+                           std::string(sealing::how_to_set_secret));
+    }
+    return secrets;
 }
 
 }  // namespace
@@ -58,6 +80,7 @@ Service::State::State(const Options& given, WallClock given_clock)
     : header(given.header),
       key_format(given.key_format),
       options(completed(given, header, key_format)),
+      secrets(secrets_of(given)),
       clock(std::move(given_clock)) {}
 
 bool Service::State::is_atomic(const Operation& operation) const noexcept {

@@ -25,6 +25,7 @@ for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$pag
 load_pg_cron() { sudo pg_conftool set shared_preload_libraries pg_cron && sudo service postgresql restart; }
 read_page() { # PAGE extension|sql-only
   local first_role=shop_app
+  [ "$1" != docs/stage.md ] || local -x IDEMPOTENCY_SECRET='' # the page makes its own
   start_afresh
   [ "$1" = docs/setup.md ] || create_database
   case "$1 $2" in

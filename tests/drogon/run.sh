@@ -14,7 +14,7 @@ esac
   echo 'this suite makes a chroot, which takes root; run: sudo make check-drogon' >&2
   exit 2
 }
-packages=g++,make,patch,pkg-config,libdrogon-dev,libjsoncpp-dev,libpq-dev,libssl-dev,nlohmann-json3-dev
+packages=g++,make,patch,pkg-config,libdrogon-dev,libjsoncpp-dev,libpq-dev,libssl-dev,nlohmann-json3-dev,zlib1g-dev
 packages+=,locales,postgresql-$postgresql,postgresql-server-dev-$postgresql
 folder=$work/$1
 tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 || { cat "$work/made" && exit 1; }

@@ -1,4 +1,4 @@
-// Responses with a one-time secret: no part of them reaches the database server.
+// What never reaches the database server: a response with a one-time secret, a sealed one, and credentials in headers.
 // Run by tests/integration/run.sh.
 #include <libpq-fe.h>
 
@@ -66,4 +66,47 @@ TEST_F(Secrets, ReachTheClientAndNotTheServer) {
     }
     EXPECT_THAT(traffic(), ::testing::HasSubstr("a visible note"));
     EXPECT_EQ(traffic().find("s3cret"), std::string::npos);
+}
+
+TEST_F(Secrets, InAuthorizationReachOnlyTheFirstResponseOfAPlainStage) {
+    const Handler signing_in = [](const Request&, Context& context) {
+        write(context.transaction(), "a visible note");
+        Response response = Response::json(201, "{}");
+        response.headers.set("authorization", "Bearer s3cret");
+        return response;
+    };
+    const Request first = request(new_key());
+    EXPECT_EQ(send(first, signing_in).headers.get("Authorization"), "Bearer s3cret");
+    const Response replay = send(first, signing_in);
+    EXPECT_EQ(header(replay, "Idempotent-Replay"), "true");
+    EXPECT_FALSE(replay.headers.get("Authorization"));
+    EXPECT_EQ(traffic().find("s3cret"), std::string::npos);
+}
+
+TEST_F(Secrets, InTheResponseOfAStatementAreSealed) {
+    options.secret = std::string(32, 's');
+    use(*this);
+    operation.statement = R"(SELECT 201 AS status, ('{"z":1,"token":"' || reverse('terc3s') || '"}')::json AS body)";
+    const Request first = request(new_key());
+    EXPECT_EQ(send(first, {}).body, R"({"z":1,"token":"s3cret"})");
+    const Response replay = send(first, {});
+    EXPECT_EQ(header(replay, "Idempotent-Replay"), "true");
+    EXPECT_EQ(replay.body, R"({"z":1,"token":"s3cret"})");
+    EXPECT_EQ(database.value("SELECT count(*) FROM idempotency_keys WHERE response_body ? 'base64'"), "1");
+    EXPECT_EQ(database.value("SELECT count(*) FROM idempotency_keys AS k WHERE k::text LIKE '%s3cret%'"), "0");
+}
+
+TEST_F(Secrets, ThatAPlainStageLacksRefuseTheRetryWithoutASecondRun) {
+    options.secret = std::string(32, 's');
+    use(*this);
+    const Request first = request(new_key());
+    ASSERT_EQ(send(first, creating()).status, 201);
+    options.secret.clear();
+    use(*this);
+    const Response retry = send(first, creating());
+    EXPECT_EQ(retry.status, 409);
+    EXPECT_EQ(json::parse(retry.body)["reason"], "other_secret");
+    EXPECT_EQ(database.value("SELECT count(*) FROM effects"), "1");
+    EXPECT_THAT(observer.events(),
+                ::testing::Contains(::testing::HasSubstr("lacks the secret with the label ff494b53")));
 }

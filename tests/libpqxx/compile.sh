@@ -11,5 +11,5 @@ compile_object() { # SOURCE OBJECT [FLAG...]
 compile_with_libpqxx() { # SOURCE PROGRAM [FLAG...]
   compile_object "$1" "$2.o" "${@:3}"
   # shellcheck disable=SC2046
-  g++ "${@:3}" "$2.o" -o "$2" -L"$build" -Wl,-rpath,"$build" -lidempotency_protocol $(pkg-config --libs libpqxx libpq cpp-httplib libcrypto)
+  g++ "${@:3}" "$2.o" -o "$2" -L"$build" -Wl,-rpath,"$build" -lidempotency_protocol $(pkg-config --libs libpqxx libpq cpp-httplib libcrypto zlib)
 }

@@ -413,7 +413,8 @@ def test_response_that_is_too_long_is_sent_once(t: Trial) -> None:
     try:
         with outage(t):  # new connections read the setting
             pass
-        first = t.start(script(write(), headers=HTML, body=b"a" * 1500), "/own").response()
+        body = os.urandom(1500)  # the limit counts the stored bytes, so these must not compress
+        first = t.start(script(write(), headers=HTML, body=body), "/own").response()
     finally:
         t.value(configure, "64MB")
     assert (first.status, len(first.body)) == (201, 1500)

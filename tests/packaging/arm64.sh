@@ -27,7 +27,7 @@ unpack_packages() {
     'Identifier: Packages' | sort -u >"$work/sources.list"
   apt_for_arm64 update
   apt_for_arm64 install --download-only --no-install-recommends \
-    "postgresql-$major" libssl-dev libgmock-dev
+    "postgresql-$major" libssl-dev libgmock-dev zlib1g-dev
   (cd "$work/cache/archives" && apt_for_arm64 download "postgresql-server-dev-$major")
   for file in "$work"/cache/archives/{lib,postgresql-,zlib}*.deb; do
     [[ $file =~ /lib(llvm|z3|perl) ]] || dpkg-deb --extract "$file" "$root" # those three are large
@@ -46,8 +46,8 @@ build_unit_tests() {
   compile_as_one core client/core/*.cpp
   compile_as_one protocol client/src/{,detail/,one_transaction/,own_commits/}*.cpp
   compile_as_one tests \
-    tests/unit/{canonical_json,fingerprint,http_fingerprint,key,sql_text,uuid,vectors}_test.cpp
-  "${compiler[@]}" "$work"/*.o -lgmock -lgtest_main -lgtest -lcrypto -o "$work/unit_tests"
+    tests/unit/{canonical_json,fingerprint,http_fingerprint,key,sealing,sql_text,uuid,vectors}_test.cpp
+  "${compiler[@]}" "$work"/*.o -lgmock -lgtest_main -lgtest -lcrypto -lz -o "$work/unit_tests"
 }
 
 install_extension() {

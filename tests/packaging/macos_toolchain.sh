@@ -1,8 +1,9 @@
 # Puts together a toolchain for macOS 14 on arm64, from packages. Sourced by macos.sh.
 #
 # Apple's C headers and the names in libSystem come from the package ziglang. libc++, OpenSSL,
-# yaml-cpp and Boost are conda-forge's builds for macOS. Debian's Clang, lld and headers of libc++
-# stand in for Xcode. The server and libpq are only lists of the names that Debian's builds export.
+# zlib, yaml-cpp and Boost are conda-forge's builds for macOS. Debian's Clang, lld and headers of
+# libc++ stand in for Xcode. The server and libpq are only lists of the names that Debian's builds
+# export.
 # shellcheck shell=bash disable=SC2154
 
 sdk=$work/sdk
@@ -113,7 +114,7 @@ cmake_package() { # NAME LINKER-OPTION TARGET...
 # Adds what the C++ library, the tools and the tests need.
 add_libraries() {
   local missing_names=-Wl,-undefined,dynamic_lookup
-  from_conda "$sdk/usr/local" libboost-headers yaml-cpp
+  from_conda "$sdk/usr/local" libboost-headers yaml-cpp libzlib zlib
   ln -s /usr/include/{CLI,gmock,gtest,httplib.h,nlohmann,postgresql,prometheus} "$sdk/usr/include"
   exported_by "$(pkg-config --variable libdir libpq)/libpq.so" | stub_library libpq
   cmake_package CLI11 '' CLI11

@@ -22,9 +22,10 @@ compiles() { # NAME PACKAGE ARGUMENT...: into $work/program
   flags=$(PKG_CONFIG_PATH=$work/$1/lib/pkgconfig pkg-config --cflags --libs "$2") && $CXX -std=c++23 "${@:3}" -o "$work/program" $flags
 }
 with_pkg_config() { compiles "$@" && LD_LIBRARY_PATH=$work/$1/lib "$work/program"; } # NAME PACKAGE SOURCE
-protocol_with_pkg_config() {                                                         # NAME: pkg-config knows of nothing but OpenSSL
-  mkdir -p "$work/openssl" && cp "$(pkg-config --variable pcfiledir libcrypto)/libcrypto.pc" "$work/openssl" &&
-    PKG_CONFIG_LIBDIR=$work/openssl with_pkg_config "$1" idempotency-protocol tests/packaging/protocol/main.cpp && ! ldd "$work/program" | grep libpq
+protocol_with_pkg_config() {                                                         # NAME: pkg-config knows of nothing but OpenSSL and zlib
+  mkdir -p "$work/known" &&
+    cp "$(pkg-config --variable pcfiledir libcrypto)/libcrypto.pc" "$(pkg-config --variable pcfiledir zlib)/zlib.pc" "$work/known" &&
+    PKG_CONFIG_LIBDIR=$work/known with_pkg_config "$1" idempotency-protocol tests/packaging/protocol/main.cpp && ! ldd "$work/program" | grep libpq
 }
 headers_stand_alone() { # NAME
   # shellcheck disable=SC2086
@@ -47,7 +48,7 @@ builds_inside_of_namesakes() {
 same_numbers() {
   compiles clang idempotency tests/packaging/numbers.cpp && localedef -i de_DE -f UTF-8 "$work/de_DE.UTF-8" &&
     LOCPATH=$work LC_ALL=de_DE.UTF-8 "$work/program" >"$work/numbers" && grep -x 'the decimal point is ,' "$work/numbers" &&
-    g++ -std=c++23 -I"$work/clang/include" tests/packaging/numbers.cpp "$build/libidempotency.a" -lpq -lcrypto -o "$work/program" &&
+    g++ -std=c++23 -I"$work/clang/include" tests/packaging/numbers.cpp "$build/libidempotency.a" -lpq -lcrypto -lz -o "$work/program" &&
     LC_ALL=C LD_LIBRARY_PATH=$build "$work/program" | sed '1s/\./,/' | diff - "$work/numbers"
 }
 extension_works() {

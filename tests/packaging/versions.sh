@@ -59,7 +59,7 @@ test_servers() {
   printf '#include "tests/%s"\n' support/test_database.cpp integration/{http_servers,httplib_programs}_test.cpp >"$prefix/tests.cpp"
   g++ "${flags[@]}" -shared -fPIC -fvisibility=hidden tests/integration/hidden_library.cpp -o "$prefix/hidden.so" $(pkg-config --cflags cpp-httplib) &&
     g++ "${flags[@]}" -I. -DSOURCE_FOLDER="\"$PWD\"" "$prefix/tests.cpp" -o "$prefix/tests" "$prefix/hidden.so" -L"$build" -Wl,-rpath,"$build" \
-      -lidempotency $(pkg-config --cflags --libs cpp-httplib libpq libcrypto gmock gtest_main) &&
+      -lidempotency $(pkg-config --cflags --libs cpp-httplib libpq libcrypto zlib gmock gtest_main) &&
     IDEMPOTENCY_TEST_CONNINFO=$conninfo "$prefix/tests"
 }
 

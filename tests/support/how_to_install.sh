@@ -24,6 +24,7 @@ postgresql-client              postgresql               postgresql17      postgr
 postgresql-server-dev-VERSION  postgresql-server-devel  postgresql17-dev  postgresql@17
 prometheus-cpp-dev             -                        -                 prometheus-cpp
 python3                        python3                  python3           python
+zlib1g-dev                     zlib-devel               zlib-dev          zlib
 '
 
 package_manager() {

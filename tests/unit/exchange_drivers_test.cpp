@@ -94,7 +94,7 @@ TEST_F(DefaultDriver, FinishesAReplayWithoutAContext) {
 class ExistingHandlers : public ExchangeTest {
 protected:
     ExistingHandlers() {
-        service = Service({.observer = &log, .existing_handlers = true});
+        service = Service({.observer = &log, .existing_handlers = true, .secret = std::string(32, 's')});
         operation.atomic = true;
     }
 };

@@ -29,7 +29,7 @@ inline const Values schema_row{"\"Own\"", std::nullopt, "shop", std::nullopt};
 
 /// The row of the query that reads the settings.
 inline Values settings_row(const std::string& wait_ms = "250", const std::string& version = "2.0") {
-    return {wait_ms, "https://example.com/errors", version};
+    return {wait_ms, "https://example.com/errors#{code}", version};
 }
 
 /// A body as idempotency_open returns it.

@@ -7,6 +7,7 @@
 #include "core/http_fingerprint.hpp"
 #include "idempotency/detail/deferred_checks.hpp"
 #include "src/request_ids.hpp"
+#include "src/sealing.hpp"
 
 namespace exit_test {
 
@@ -14,7 +15,8 @@ using namespace idempotency;
 
 std::string results() {
     const CoveredBody form = cover_body("application/x-www-form-urlencoded", "sku=tea&csrf_token=1");
-    return savepoint_name(0) + form.text + detail::deferred_checks_are_missing();
+    const std::string sealed = sealing::Secret("a secret").seal({"owner", "ab"}, 200, {}, form.text, {});
+    return savepoint_name(0) + sealed + detail::deferred_checks_are_missing();
 }
 
 std::string results_before_exit;

@@ -184,7 +184,8 @@ Stage::Stage(ConnectionSource& source, StageOptions options, WallClock clock)
                 .is_binary = true,
                 .header = options_.header,
                 .commits_with_query = true,
-                .key_format = options_.key_format},
+                .key_format = options_.key_format,
+                .secret = options_.secret},
                std::move(clock)) {}
 
 http::Response Stage::handle(const Operation& operation, const Authenticate& authenticate, const http::Request& request,

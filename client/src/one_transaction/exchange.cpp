@@ -122,7 +122,9 @@ Next Exchange::Machine::found_settings() {
 
 Next Exchange::Machine::open() {
     asked_at_ = Clock::now();
-    const bool is_one_statement = !request->operation.statement.empty() && !request->operation.in_steps;
+    // In one statement, the response would be stored before we could seal it.
+    const bool is_one_statement =
+        !request->operation.statement.empty() && !request->operation.in_steps && !request->is_sealed();
     if (is_one_statement && !std::exchange(has_tried_statement_, true)) {
         return then(store::open_for_statement(*installation_, opening()), &Machine::run_statement);
     }
@@ -136,9 +138,7 @@ Next Exchange::Machine::open() {
 /// Each claim reads the application's clock again, as it would read PostgreSQL's.
 store::Opening Exchange::Machine::opening() const {
     store::Opening facts = request->opening();
-    if (step) {
-        facts.step = step->name;
-    }
+    facts.step = name_of_step();
     if (const WallClock& clock = request->service->clock) {
         facts.at = clock();
     }
@@ -147,24 +147,25 @@ store::Opening Exchange::Machine::opening() const {
 
 Next Exchange::Machine::opened() {
     store::Result result = store::result_in(*installation_, std::move(row_));
-    if (result.next == "commit_and_again") {
-        return then(Commit{}, &Machine::added_principal);
-    }
-    if (result.next == "committed") {
-        store::apply(std::move(result), run_.value().response);
-        return committed();
-    }
-    if (result.next == "skip") {
-        is_in_doubt = false;
-        return respond(store::response_in(std::move(result)));
-    }
-    if (request->add_older_fingerprints(result)) {
+    if (request->adopt_secret(result)) {
         // Open again in a new transaction, because the driver may already have set the handler's savepoint in this one
         // (see Query::next_command), and the claim has to come before that savepoint.
         return begin();
     }
+    if (result.next == "commit_and_again") {
+        return then(Commit{}, &Machine::added_principal);
+    }
+    if (result.next == "committed") {
+        request->apply(std::move(result), run_.value().is_secret, run_->response);
+        return committed();
+    }
+    if (result.next == "skip") {
+        is_in_doubt = false;
+        http::Response stored_step = request->response_in(std::move(result), *installation_, name_of_step());
+        return is_success(stored_step.status) ? respond(std::move(stored_step)) : refuse(std::move(stored_step));
+    }
     if (result.next != "run") {
-        return refuse(store::response_in(std::move(result)));
+        return refuse(request->response_in(std::move(result), *installation_));
     }
     // The key is free, so no earlier attempt has committed.
     is_in_doubt = false;
@@ -324,8 +325,8 @@ Next Exchange::Machine::close() {
     // PostgreSQL sees only writes, so we report steps and hooks as an effect, to keep a retry from repeating them.
     const bool has_steps = is_around_steps() && request->steps.count() > 0;
     const bool has_effect = has_steps || (run_->has_hooks && response.status < 400);
-    Query query = store::close(*installation_, *claim_, response,
-                               {request->operation, run_->seen.sqlstates, is_undone_, run_->is_secret, has_effect});
+    const store::Ending ending{request->operation, run_->seen.sqlstates, is_undone_, run_->is_secret, has_effect};
+    Query query = request->close(*installation_, *claim_, response, ending, name_of_step());
     // A COMMIT in the same round trip fails unless idempotency_close says commit. So we send both together only if that
     // answer is as good as certain.
     const bool is_plain_problem = is_final_error(response.status) && response.status != 409 && !run_->is_secret &&
@@ -339,7 +340,7 @@ Next Exchange::Machine::close() {
 Next Exchange::Machine::closed() {
     store::Result result = store::result_in(*installation_, std::move(row_));
     if (result.next == "commit") {
-        store::apply(std::move(result), run_->response);
+        request->apply(std::move(result), run_->is_secret, run_->response);
         return commit();
     }
     if (result.next == "undo") {
@@ -350,7 +351,8 @@ Next Exchange::Machine::closed() {
         const auto conflict = std::ranges::find_if(run_->seen.sqlstates, retry::helps_now);
         throw Error(*conflict, "the handler caught a conflict in the database, and responded with an error");
     }
-    return result.status ? refuse(store::response_in(std::move(result))) : not_stored();
+    // Even for a step, a replay here is that of the whole request.
+    return result.status ? refuse(request->response_in(std::move(result), *installation_)) : not_stored();
 }
 
 Next Exchange::Machine::commit() { return commits_with_close_ ? committed() : then(Commit{}, &Machine::committed); }

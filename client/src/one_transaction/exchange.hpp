@@ -5,6 +5,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 
 #include "call.hpp"
 #include "idempotency/protocol.hpp"
@@ -104,6 +105,9 @@ private:
         return has_run_existing_handler && !is_in_doubt && !(run_ && run_->is_kept);
     }
     [[nodiscard]] bool is_around_steps() const { return request->operation.in_steps && !step; }
+    [[nodiscard]] std::optional<std::string_view> name_of_step() const {
+        return step ? std::optional<std::string_view>(step->name) : std::nullopt;
+    }
 
     /// The result of one run of the handler: its response, and what the driver saw meanwhile.
     struct Run {

@@ -114,7 +114,7 @@ Next Exchange::Machine::in_progress() {
                     "The first request with this Idempotency-Key is still running. Retry later with the same key."};
     problem.headers.set("Retry-After", "1");
     if (const auto installation = request->service->installation()) {
-        problem.type = installation->in_progress_url;
+        problem.type = store::type_of_problem(*installation, problem.code);
     }
     return refuse(problem.to_response(request->correlation_id));
 }

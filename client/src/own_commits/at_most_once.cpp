@@ -88,22 +88,6 @@ http::Response call(const std::function<http::Response(AtMostOnce::Context&)>& h
     }
 }
 
-// If a response has no Content-Type, idempotency_close assumes that its body is JSON. An empty Content-Type prevents
-// that assumption, so we add one here, and without_empty_type() removes it before the response is sent.
-http::Response with_empty_type(http::Response response) {
-    if (!response.body.empty() && !response.headers.get("Content-Type")) {
-        response.headers.add("Content-Type", "");
-    }
-    return response;
-}
-
-http::Response without_empty_type(http::Response response) {
-    if (response.headers.get("Content-Type") == "") {
-        response.headers.remove("Content-Type");
-    }
-    return response;
-}
-
 }  // namespace
 
 AtMostOnce::State::State(own_commits::RunQuery run, bool is_binary, const AtMostOnceOptions& options)
@@ -114,7 +98,8 @@ AtMostOnce::State::State(own_commits::RunQuery run, bool is_binary, const AtMost
                .is_binary = is_binary,
                .header = options.header,
                .key_format = options.key_format,
-               .existing_handlers = true}) {}
+               .existing_handlers = true,
+               .secret = options.secret}) {}
 
 AtMostOnce::AtMostOnce(RunStatement run_statement, const AtMostOnceOptions& options) {
     if (!run_statement) {
@@ -153,7 +138,7 @@ http::Response AtMostOnce::handle(const Operation& operation, const std::variant
         context.emplace(Context(exchange.context(), is_keyed));
         try {
             http::Response response =
-                is_keyed ? with_empty_type(call(handler, *context, state_->response_of_exception)) : handler(*context);
+                is_keyed ? call(handler, *context, state_->response_of_exception) : handler(*context);
             const auto body = context->is_streamed_ ? own_commits::Body::streamed : own_commits::Body::whole;
             return exchange.handled(std::move(response), *context, body);
         } catch (...) {
@@ -168,7 +153,7 @@ http::Response AtMostOnce::handle(const Operation& operation, const std::variant
     if (exception) {
         std::rethrow_exception(exception);
     }
-    return without_empty_type(std::move(end.response));
+    return std::move(end.response);
 }
 
 }  // namespace idempotency

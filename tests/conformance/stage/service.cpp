@@ -1,5 +1,6 @@
 // The service of ../protocol/README.md on Stage, with the routes for own commits on AtMostOnce. random_handlers.py uses
-// it too, with four more actions. With RUN_STATEMENT=1, AtMostOnce gets a function instead of the pool.
+// it too, with four more actions. With RUN_STATEMENT=1, AtMostOnce gets a function instead of the pool. With SEALED=1,
+// Stage gets IDEMPOTENCY_SECRET as its secret.
 // Usage: stage_service CONNINFO
 #include <libpq-fe.h>
 
@@ -231,6 +232,20 @@ Operation operation_of(const std::string& route) {
     return operation;
 }
 
+bool is_set(const char* variable) {
+    const char* const value = std::getenv(variable);
+    return value != nullptr && *value != '\0';
+}
+
+/// @throws std::runtime_error if the stage is to seal but has no secret, because a test must not pass on plain rows
+StageOptions sealed_on_demand(StageOptions options) {
+    if (is_set("SEALED")) {
+        options.secret = is_set("IDEMPOTENCY_SECRET") ? std::getenv("IDEMPOTENCY_SECRET")
+                                                      : throw std::runtime_error("SEALED needs IDEMPOTENCY_SECRET");
+    }
+    return options;
+}
+
 HttplibHandler serve(const std::string& route, const Stage& usual_stage, Pool& pool) {
     const auto on = [route, &pool](const Stage& stage) {
         return HttplibAdapter(stage, authenticate).wrap(operation_of(route), std::bind_front(handle, std::ref(pool)));
@@ -239,16 +254,11 @@ HttplibHandler serve(const std::string& route, const Stage& usual_stage, Pool& p
                                                 const httplib::ContentReader& read) {
         if (request.has_header("Prepare")) {
             EarlyConnection early(pool, request.get_header_value("Prepare"));
-            on(Stage(early))(request, response, read);
+            on(Stage(early, sealed_on_demand({})))(request, response, read);
         } else {
             usual(request, response, read);
         }
     };
-}
-
-bool is_set(const char* variable) {
-    const char* const value = std::getenv(variable);
-    return value != nullptr && *value != '\0';
 }
 
 AtMostOnce at_most_once_on(Pool& pool, const AtMostOnceOptions& options) {
@@ -293,10 +303,12 @@ int main(int count, char** arguments) {
     const std::optional<std::chrono::seconds> timeout = failover::seconds_in("LIBRARY_TIMEOUT");
     const std::string conninfo = arguments[1] + (timeout ? failover::tcp_timeouts() : "");
     Pool pool(conninfo, 4, options);
-    const Stage for_anybody(pool, {.observer = &event_lines, .log_messages = true, .create_principals = true});
-    const Stage for_known(pool, {.observer = &event_lines, .log_messages = true});
+    const Stage for_anybody(
+        pool, sealed_on_demand({.observer = &event_lines, .log_messages = true, .create_principals = true}));
+    const Stage for_known(pool, sealed_on_demand({.observer = &event_lines, .log_messages = true}));
     const Stage for_any_key(
-        pool, {.observer = &event_lines, .log_messages = true, .create_principals = true, .key_format = "text"});
+        pool, sealed_on_demand(
+                  {.observer = &event_lines, .log_messages = true, .create_principals = true, .key_format = "text"}));
     Pool for_keys(conninfo, 2, options);  // AtMostOnce has a pool beside that of the application
     if (timeout) {
         pool.set_database_timeout(*timeout);

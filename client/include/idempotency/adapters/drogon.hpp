@@ -78,7 +78,11 @@ class Mark;
 /// each replay. A handler's exception goes to Drogon's exception handler, whose error response rolls one transaction
 /// back. setClientMaxBodySize limits the body. To parse less than that, set Operation::body_limit in
 /// DrogonOptions::describe.
-/// @throws ProgramError if the option header is not a valid header name, or the option key_format is unknown
+///
+/// Responses are stored encrypted, with the secret in the environment variable IDEMPOTENCY_SECRET or in
+/// protocol::Options::secret.
+/// @throws ProgramError if the secret is missing or too short, the option header is not a valid header name, or the
+/// option key_format is unknown
 inline void protect(DrogonSender sender, DrogonOptions options = {});
 
 /// Returns the database client for a handler. In a keyed request, the client's statements run in the key's transaction.

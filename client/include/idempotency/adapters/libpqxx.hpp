@@ -97,7 +97,9 @@ private:
 };
 
 struct Options {
-    protocol::Options protocol = {};  ///< its deadline prevents new attempts, but cancels no statement
+    /// Its deadline prevents new attempts, but cancels no statement. Its secret, which encrypts the stored responses,
+    /// defaults to the environment variable IDEMPOTENCY_SECRET.
+    protocol::Options protocol = {};
     /// The settings whose SET LOCAL ends with the Work that ran it. Add your own, such as "app.tenant", because SET
     /// LOCAL of any other setting lasts until the request ends.
     std::vector<std::string> local_settings = {"role", "search_path", "statement_timeout", "lock_timeout", "TimeZone"};
@@ -156,6 +158,7 @@ public:
     /// @param borrow a PoolFunction. It returns a smart pointer or a guard that gives its connection back in its
     /// destructor, or a new connection.
     /// For a 503, it returns null, or throws pqxx::broken_connection or Error("08001", ...).
+    /// @throws ProgramError if the secret is missing or too short, or another member of Options::protocol is not valid
     template <typename Function>
     requires(!std::derived_from<Function, Database>) explicit Database(Function borrow, Options options = {})
         : Database(std::move(options), detail::borrow_with(std::move(borrow))) {}
