@@ -70,7 +70,7 @@ of_service() { # WAY SERVICE
   history "$1" "${service[@]}"
 }
 
-every_way='sql portable cpp node python rails libpqxx fastify hono django fastapi'
+every_way='sql portable cpp cpp_sealed node python rails libpqxx fastify hono django fastapi'
 every_way+=' own_broken own_broken_resolve own_node own_django own_rails own_libpqxx at_most_once at_most_once_broken'
 every_way+=' at_most_once_go at_most_once_java go_atomic'
 if all_combinations; then ways=${WAYS:-all}; else ways=${WAYS:-cpp own_node at_most_once}; fi
@@ -79,6 +79,7 @@ for way in ${ways/#all/$every_way}; do
   case $way in
     sql | portable) history "$way" ;;
     cpp | at_most_once) history "$way" "$build/tests/stage_service" '' ;;
+    cpp_sealed) history "$way" env SEALED=1 "$build/tests/stage_service" '' ;;
     libpqxx | own_libpqxx)
       [ -e "$work/service" ] || compile_with_libpqxx tests/libpqxx/service.cpp "$work/service"
       history "$way" "$work/service" ''

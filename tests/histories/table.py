@@ -9,6 +9,7 @@ CLIENTS = {
     "sql": "SQL functions",
     "portable": "SQL functions, SQL-only",
     "cpp": "`Stage`",
+    "cpp_sealed": "`Stage` with a secret",
     "libpqxx": "libpqxx",
     "at_most_once": "`AtMostOnce`",
     "at_most_once_go": "Go",

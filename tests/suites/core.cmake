@@ -69,8 +69,12 @@ suite(rails.sql_only SECONDS 85 BUILDS extension INSTALLS @protocol @rails
   RUNS env INSTALLATION=portable ${rules} rails)
 suite(go.rules SECONDS 48 BUILDS extension INSTALLS @protocol RUNS ${rules} go,go_atomic)
 suite(java.rules SECONDS 130 BUILDS extension INSTALLS @protocol RUNS ${rules} java,spring_atomic)
-suite(across SECONDS 48 BUILDS extension stage_service idempotency_protocol INSTALLS @services
+
+# Retries also cross libraries, 1.11 and a change of the secret, and neither a dump nor the log has a token.
+suite(across SECONDS 150 BUILDS extension stage_service idempotency_protocol INSTALLS @services
   RUNS tests/conformance/across/run.sh)
+suite(across.portable SECONDS 150 BUILDS extension stage_service idempotency_protocol INSTALLS @services
+  RUNS env INSTALLATION=portable tests/conformance/across/run.sh -k "not replays_test")
 
 # No key has two effects while everything around it fails. HISTORIES_SECONDS makes each history longer.
 math(EXPR limit "1800 + 60 * 0$ENV{HISTORIES_SECONDS}")

@@ -1,21 +1,19 @@
 """A request that one library has answered is replayed by each other one. run.sh starts them."""
 
-import contextlib
 import itertools
 import json
-import os
 import urllib.parse
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import psycopg
 import pytest
+import running
 from client import Call, Request, Response
 from script import COUNT, ORDER, RANDOM, THROW, action, script, step, write
-from trial import Target, Trial, expect_fresh, expect_problem, expect_replay
+from trial import Trial, expect_fresh, expect_problem, expect_replay
 
-URLS = dict(pair.split("=") for pair in os.environ["SERVICES"].split())
+# Go and Java hash a form as bytes, and have no steps, so they meet the others in secrets_test.py.
+URLS = {name: running.URLS[name] for name in ["stage", *running.PACKAGES]}
 PAIRS = list(itertools.permutations(URLS, 2))
 
 Vector = dict[str, Any]
@@ -39,32 +37,13 @@ def is_for_every_framework(vector: Vector) -> bool:
     return is_plain and not is_empty_json and not vector["needs_bytes"]
 
 
-@pytest.fixture(scope="module")
-def database() -> Target:
-    connection = psycopg.connect(autocommit=True)
-    return Target(urllib.parse.urlsplit(""), connection, connection, timeout=120)
-
-
-@pytest.fixture
-def t(database: Target) -> Iterator[Trial]:
-    with contextlib.closing(Trial(database)) as trial:
-        yield trial
-
-
 def post(
     t: Trial, service: str, name: str = "JSON", handler: str = ORDER, route: str = "/plain"
 ) -> Response:
     """Sends the vector of this name."""
     vector = VECTORS[name]
-    headers = [
-        ("Idempotency-Key", t.key),
-        ("User", t.user),
-        ("Content-Type", vector["content_type"]),
-        ("Script", handler),
-    ]
-    target = vector["target"].replace("/orders", route, 1)
-    request = Request(target, headers, bytes.fromhex(vector["body"]))
-    return Call(urllib.parse.urlsplit(URLS[service]), request, timeout=120).response()
+    target, body = vector["target"].replace("/orders", route, 1), bytes.fromhex(vector["body"])
+    return running.post(t, service, target, handler, body, vector["content_type"])
 
 
 @pytest.mark.parametrize("kind", KINDS)
