@@ -71,9 +71,9 @@ suite(go.rules SECONDS 48 BUILDS extension INSTALLS @protocol RUNS ${rules} go,g
 suite(java.rules SECONDS 130 BUILDS extension INSTALLS @protocol RUNS ${rules} java,spring_atomic)
 
 # Retries also cross libraries, 1.11 and a change of the secret, and neither a dump nor the log has a token.
-suite(across SECONDS 150 BUILDS extension stage_service idempotency_protocol INSTALLS @services
+suite(across SECONDS 140 BUILDS extension stage_service idempotency_protocol INSTALLS @services
   RUNS tests/conformance/across/run.sh)
-suite(across.portable SECONDS 150 BUILDS extension stage_service idempotency_protocol INSTALLS @services
+suite(across.portable SECONDS 110 BUILDS extension stage_service idempotency_protocol INSTALLS @services
   RUNS env INSTALLATION=portable tests/conformance/across/run.sh -k "not replays_test")
 
 # No key has two effects while everything around it fails. HISTORIES_SECONDS makes each history longer.
