@@ -83,6 +83,33 @@ TEST_F(InSteps, ARefusalIsTheResponseAndStopsFurtherSteps) {
     EXPECT_THAT(log.events, Contains("refused"));
 }
 
+class InStepsOfAnExistingHandler : public InSteps {
+protected:
+    /// Runs a step whose COMMIT is refused, and answers the second idempotency_close with this row.
+    /// @return the end of the whole request
+    std::string after_refused_commit(const std::string& next_step, std::optional<int> status) {
+        const std::string secret(32, 's');
+        service = Service({.observer = &log, .commits_with_query = true, .existing_handlers = true, .secret = secret});
+        Driven& around = running();
+        Driven& step = step_of(around, "reserve");
+        step.claims();
+        EXPECT_EQ(step.handles(200), "close and commit");
+        EXPECT_EQ(step.fails("IK002"), "begin");
+        EXPECT_EQ(step.claims(), "close");
+        EXPECT_THAT(step.says(next_step, status), ::testing::StartsWith("respond"));
+        EXPECT_ANY_THROW(step.result());
+        return around.handles(201);
+    }
+};
+
+TEST_F(InStepsOfAnExistingHandler, ARefusalIsHeardWithoutASecondRun) {
+    EXPECT_EQ(after_refused_commit("send", 422), "respond 422");
+}
+
+TEST_F(InStepsOfAnExistingHandler, AResultWhoseWritesAreGoneNeverCommits) {
+    EXPECT_EQ(after_refused_commit("commit", 200), "respond 503");
+}
+
 TEST_F(InSteps, ABusyServerEndsTheRequestAndDoesNotRunTheHandlerAgain) {
     Driven& around = running();
     Driven& step = step_of(around, "reserve");

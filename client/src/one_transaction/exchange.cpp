@@ -197,8 +197,11 @@ Next Exchange::Machine::handle() {
     if (was_cut_off_) {
         return give_up(std::make_exception_ptr(retry::CutOff()), true);
     }
+    if (closes_only_to_hear_refusal()) {
+        return close();
+    }
     if (needs_second_run()) {
-        return give_up(std::make_exception_ptr(Error("08006", "the handler's transaction has not committed")), true);
+        return give_up_on_lost_work();
     }
     has_run_existing_handler = request->service->options.existing_handlers;
     if (step) {  // forget the hooks and steps that an earlier attempt has added
@@ -339,6 +342,9 @@ Next Exchange::Machine::close() {
 
 Next Exchange::Machine::closed() {
     store::Result result = store::result_in(*installation_, std::move(row_));
+    if (result.next == "commit" && closes_only_to_hear_refusal()) {
+        return give_up_on_lost_work();
+    }
     if (result.next == "commit") {
         request->apply(std::move(result), run_->is_secret, run_->response);
         return commit();

@@ -89,6 +89,7 @@ private:
 
     Next failed_with(const Error& error, const std::exception_ptr& exception);
     Next give_up(const std::exception_ptr& exception, bool is_temporary);
+    Next give_up_on_lost_work();
     Next not_stored();
     Next refuse(http::Response response);
     Next in_progress();
@@ -104,6 +105,9 @@ private:
     [[nodiscard]] bool needs_second_run() const {
         return has_run_existing_handler && !is_in_doubt && !(run_ && run_->is_kept);
     }
+    /// Whether idempotency_close has refused a step of an existing handler, and we have missed its reply. That step
+    /// cannot run again, so the new attempt asks for the refusal with the old result, and must never commit.
+    [[nodiscard]] bool closes_only_to_hear_refusal() const { return must_hear_close_ && has_run_existing_handler; }
     [[nodiscard]] bool is_around_steps() const { return request->operation.in_steps && !step; }
     [[nodiscard]] std::optional<std::string_view> name_of_step() const {
         return step ? std::optional<std::string_view>(step->name) : std::nullopt;

@@ -108,6 +108,11 @@ Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_tem
     return respond(problem.to_response(request->correlation_id));
 }
 
+/// The work of an existing handler was rolled back, and only the client's retry may repeat it.
+Next Exchange::Machine::give_up_on_lost_work() {
+    return give_up(std::make_exception_ptr(Error("08006", "the handler's transaction has not committed")), true);
+}
+
 /// Responds with the 409 request_in_progress that idempotency_open would return.
 Next Exchange::Machine::in_progress() {
     Problem problem{409, "request_in_progress",
