@@ -22,6 +22,11 @@ test_that an_unknown_outcome_is_told ends_with 1 'warning  open_cases .*unknown 
 test_that what_it_says_lists_the_unknown_outcome ends_with 0 'POST /a' types open_cases
 sql postgres "SELECT idempotency_resolve($(key 1), 200, '{\"access_token\": \"abc\"}')" >/dev/null
 test_that a_settled_case_is_no_fault is_ok open_cases
+sql postgres "UPDATE idempotency_keys SET action = 'POST /users/17'" "INSERT INTO idempotency_keys
+  (principal_id, key, action, request_sha256, state, response_status, response_body, expires_at)
+  VALUES ($(key 2), 'POST /users/17/orders', '', 'completed', 201, '{}', now() + '1 day')"
+test_that what_it_says_lists_the_actions_behind_a_star ends_with 0 'POST /users/17$' types secrets
+test_that it_removes_no_response_by_a_pattern is 0 postgres "SELECT count(*) FROM idempotency_keys WHERE response_body ? 'one_time_secret'"
 sql postgres "UPDATE idempotency_keys SET action = 'PUT /password', response_body = '{}'"
 test_that a_suspicious_name_is_only_a_note ends_with 0 'ok  *secrets .*note: .*PUT /password' diagnose_only secrets
 sql postgres 'DELETE FROM idempotency_keys'

@@ -15,10 +15,16 @@ SELECT 'ok',
    FROM found WHERE is_note)), ''
 FROM found WHERE action IS NULL
 UNION ALL
-SELECT 'warning', format('the stored keys of %s may hold a secret: %s', action, reasons), format(
+SELECT 'warning', format('the stored keys of %s may hold a secret: %s', action, reasons),
   E'-- If no route has a secret, use --skip secrets. '
   'Otherwise set one_time_secret for this route,\n'
   '-- or keep the token out of its path. Then remove what is stored, which cannot be undone.\n'
-  '-- A "%%" also fits other routes, and a retry of any removed success gets a 409:\n'
-  'SELECT %I.idempotency_remove_secrets(%L);', nspname, replace(action, '/*', '/%'))
+  || CASE
+    -- A pattern also fits other routes, and only the operator knows which of them have a secret.
+    WHEN action ~ '[*%]' THEN format(
+      E'-- Pass those of these actions that belong to the route to idempotency_remove_secrets:\n'
+      'SELECT DISTINCT action FROM %I.idempotency_keys WHERE action LIKE %L;',
+      nspname, '%' || replace(action, '*', '%'))
+    ELSE format('SELECT %I.idempotency_remove_secrets(%L);', nspname, action)
+  END
 FROM installed, found WHERE action IS NOT NULL AND NOT is_note
