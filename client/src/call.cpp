@@ -129,6 +129,9 @@ std::optional<Problem> Call::find_key() {
         is_above_limit ? fingerprints_of_bytes(http) : fingerprints_of(http, operation.ignored_fields);
     if (service->secrets.empty()) {
         plain_fingerprints_ = std::move(hashes);
+        if (!operation.ignored_fields.empty()) {
+            held_back_ = std::exchange(plain_fingerprints_.older, {});
+        }
     } else {
         sealed_.emplace(service->secrets, operation, owner(), std::move(hashes));
     }
@@ -148,6 +151,14 @@ Problem Call::refuse_key_without_user() const {
 store::Opening Call::opening() const {
     const Fingerprints& fingerprints = sealed_ ? sealed_->fingerprints() : plain_fingerprints_;
     return {operation, service->options, actor, key.value(), fingerprints, correlation_id, is_sealed()};
+}
+
+bool Call::revise_fingerprints(const store::Result& opened) {
+    if (!held_back_.empty() && store::is_reuse(opened)) {
+        plain_fingerprints_.older = std::exchange(held_back_, {});
+        return true;
+    }
+    return adopt_secret(opened);
 }
 
 bool Call::adopt_secret(const store::Result& opened) {

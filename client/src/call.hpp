@@ -50,10 +50,10 @@ struct Call {
 
     [[nodiscard]] bool is_sealed() const noexcept { return sealed_.has_value(); }
 
-    /// Takes each reply of idempotency_open. If the key belongs to another of our secrets, or has a plain fingerprint,
-    /// this changes opening() to match.
+    /// Takes each reply of idempotency_open, and changes the fingerprints in opening() if others may match the key's
+    /// row: those under another of our secrets, plain ones, or the older ones that were held back.
     /// @return whether it has done so, so that the exchange has to open again
-    [[nodiscard]] bool adopt_secret(const store::Result& opened);
+    [[nodiscard]] bool revise_fingerprints(const store::Result& opened);
 
     /// The query that passes the handler's response to idempotency_close, sealed if the service has a secret.
     /// @param step the name of the step, if the response holds a step's result
@@ -122,6 +122,7 @@ struct Call {
 private:
     std::optional<Problem> find_key();
     [[nodiscard]] Problem refuse_key_without_user() const;
+    [[nodiscard]] bool adopt_secret(const store::Result& opened);
     [[nodiscard]] std::string owner() const;
     [[nodiscard]] bool has_secret(std::string_view label) const { return sealed_ && sealed_->has_secret(label); }
     void warn_of_unreadable_row(const std::string& explanation) const;
@@ -129,6 +130,9 @@ private:
     // A request with a key has one of these two, depending on whether the service has a secret.
     Fingerprints plain_fingerprints_;
     std::optional<sealing::SealedRequest> sealed_;
+    /// The older plain fingerprints of an operation with ignored fields, which we send only if the current one does not
+    /// match. They cover the ignored fields, so they could reveal a card number in PostgreSQL's log.
+    std::vector<std::string> held_back_;
     int adoptions_ = 0;  ///< how many replies of idempotency_open in a row have made us change the secret
     std::shared_ptr<const Operation> kept_operation_;
     std::shared_ptr<const http::Request> kept_request_;

@@ -152,11 +152,23 @@ TEST_F(Opening, TheServerGetsTheOptionsAndNoBody) {
                                      {"key", "01890ebf-d400-7b7c-8f89-000000000001"},
                                      {"action", "orders.create"},
                                      {"fingerprint", hash("{}")},
-                                     {"older_fingerprints", json::array({hash(request.body)})},
                                      {"correlation_id", "c-1"},
                                      {"location", "/orders/{resource_id}"},
                                      {"ttl", "3600 seconds"},
                                      {"create_principal", false}}));
+}
+
+TEST_F(Opening, TheHashOfIgnoredFieldsIsSentOnlyAfterAReuseWithAnyStatus) {
+    operation.ignored_fields = {"/sku"};
+    // {"code":"idempotency_key_reuse"}
+    const std::string reuse = "7b22636f6465223a226964656d706f74656e63795f6b65795f7265757365227d";
+    Driven& one = started();
+    one.begins();
+    ASSERT_EQ(one.says("send", 409, {}, reuse), "begin");
+    one.begins();
+    const std::string whole = to_hex(*Fingerprinter().compute("POST", "/orders", request.body));
+    EXPECT_EQ(one.argument(0)["older_fingerprints"], json::array({whole}));
+    EXPECT_EQ(one.says("send", 409, {}, reuse), "respond 409");
 }
 
 TEST_F(Opening, AKeyOfAnyBytesBecomesText) {

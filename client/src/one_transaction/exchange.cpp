@@ -147,7 +147,7 @@ store::Opening Exchange::Machine::opening() const {
 
 Next Exchange::Machine::opened() {
     store::Result result = store::result_in(*installation_, std::move(row_));
-    if (request->adopt_secret(result)) {
+    if (request->revise_fingerprints(result)) {
         // Open again in a new transaction, because the driver may already have set the handler's savepoint in this one
         // (see Query::next_command), and the claim has to come before that savepoint.
         return begin();

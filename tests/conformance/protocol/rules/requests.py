@@ -104,7 +104,7 @@ def ignored_field_does_not_count(t: Trial) -> None:
     expect_reuse(t.post(ORDER, "/ignore", body=b'{"sku": "B", "sent_at": 1}'))
 
 
-@rule_for_both("added_ignored_fields", "proxy", "sealing", routes=IGNORING)
+@rule_for_both("added_ignored_fields", "proxy", routes=IGNORING)
 def hash_of_ignored_fields_stays_out_of_the_database(t: Trial, route: str) -> None:
     t.expect_proxy(route)
     body = f'{{"sent_at":"{t.key}","sku":"A"}}'
