@@ -85,6 +85,11 @@ def test_option_comes_first(start_with, monkeypatch, caplog):
     assert is_sealed_with(OURS) and not advice_in(caplog)
 
 
+def test_option_can_be_a_list(start_with):
+    assert start_with([OURS, OTHER]).post().status == 201
+    assert is_sealed_with(OURS)
+
+
 @pytest.mark.parametrize("option", [None, "", " , "])
 def test_variable_stands_in_for_an_empty_option(start_with, option, monkeypatch):
     monkeypatch.setenv("IDEMPOTENCY_SECRET", f"{OURS},{OTHER}")

@@ -135,8 +135,11 @@ class Secrets:
 _secret_of = functools.lru_cache(maxsize=64)(Secret)
 
 
-def _entries_of(text: object) -> list[bytes]:
-    entries = (entry.strip() for entry in _bytes_of(text or "").split(b","))
+def _entries_of(setting: object) -> list[bytes]:
+    """The setting is a text with commas, or a list as for SECRET_KEY_FALLBACKS."""
+    if isinstance(setting, (list, tuple)):
+        return [entry for item in setting for entry in _entries_of(item)]
+    entries = (entry.strip() for entry in _bytes_of(setting or "").split(b","))
     return [entry for entry in entries if entry]
 
 
