@@ -74,7 +74,8 @@ at_most_once_tutorial() {
   PGOPTIONS='-c idempotency.key_format=text' "$work/tutorial" | diff <(printf '%s\n' order charge order "$body" "$body") -
 }
 hello_py() {
-  example start-requests |
+  # Flask spells its JSON in another way than PostgreSQL does.
+  example start-requests | sed 's/^{"sku": "A-1", "quantity": 2}$/{"quantity":2,"sku":"A-1"}/' |
     sed "s|PGHOST=.* build/shop|PYTHONPATH=client/python python3 $checkout/client/examples/hello.py|" >"$work/requests"
   dropdb --force shop && createdb shop && sql shop 'CREATE TABLE orders (sku text, quantity integer)' &&
     paste_console "$work/requests" &&

@@ -38,12 +38,13 @@ class EffectsController < ActionController::Base
     response.set_header('Authorization', "Bearer #{id}")
     response.set_header('Set-Cookie', "basket=#{id}") if request.path == '/orders'
     lines = ['A-1 x2'] * (request.headers['Lines'] || 1).to_i
-    render json: { version: id, lines: }, status: request.headers['Reply'].to_i, location: '/orders'
+    render json: { version: id, lines: lines },
+           status: request.headers['Reply'].to_i, location: '/orders'
   end
 
   private
 
-  def insert(name) = Effect.create!(name:).id
+  def insert(name) = Effect.create!(name: name).id
 end
 
 Shop.routes.draw do

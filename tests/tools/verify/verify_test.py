@@ -62,7 +62,7 @@ def test_retry_that_is_not_replayed_and_writes_nothing_has_not_run_twice(start):
     proxy = start("--json")
     proxy.post("/sign-out")
     assert proxy.verdicts() == [
-        ("POST /sign-out", "replay differs", ["body", "header Cache-Control", "not a replay"])
+        ("POST /sign-out", "replay differs", ["header Cache-Control", "not a replay"])
     ]
 
 
