@@ -29,10 +29,8 @@ Datum fingerprint_of(std::string_view method, std::string_view path, std::string
         pg::check_for_interrupts();  // returns if the server does not act on a cancel just now
         value = fingerprinter.compute(method, path, body);
     }
-    if (!value) {
-        pg::fail(ERRCODE_INTERNAL_ERROR, "could not compute SHA-256", "The OpenSSL library refused.");
-    }
-    return pg::text_datum({reinterpret_cast<const char*>(value->data()), value->size()});
+    const Fingerprint& hash = value.value();
+    return pg::text_datum({reinterpret_cast<const char*>(hash.data()), hash.size()});
 }
 
 }  // namespace

@@ -1,11 +1,7 @@
-// Hexadecimal digits, and OpenSSL's SHA-256 in that form.
+// Hexadecimal digits, and SHA-256 in that form.
 #include "core/hex.hpp"
 
-#include <openssl/evp.h>
-#include <openssl/sha.h>
-
-#include <array>
-#include <new>
+#include "core/sha256.hpp"
 
 namespace idempotency {
 
@@ -20,12 +16,6 @@ std::string to_hex(std::span<const std::uint8_t> bytes) {
     return text;
 }
 
-std::string sha256_in_hex(std::string_view bytes) {
-    std::array<std::uint8_t, SHA256_DIGEST_LENGTH> hash{};
-    if (EVP_Digest(bytes.data(), bytes.size(), hash.data(), nullptr, EVP_sha256(), nullptr) != 1) {
-        throw std::bad_alloc();  // OpenSSL fails only for want of memory
-    }
-    return to_hex(hash);
-}
+std::string sha256_in_hex(std::string_view bytes) { return to_hex(sha256_of({bytes})); }
 
 }  // namespace idempotency

@@ -12,7 +12,6 @@ namespace idempotency {
 [[nodiscard]] std::string to_hex(std::span<const std::uint8_t> bytes);
 
 /// The 64 digits of the SHA-256 of `bytes`.
-/// @throws std::bad_alloc
 [[nodiscard]] std::string sha256_in_hex(std::string_view bytes);
 
 }  // namespace idempotency

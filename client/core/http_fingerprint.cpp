@@ -1,35 +1,17 @@
 // Chooses the covered body of a request, writes the lines of a form, and hashes them with the method and the target.
 #include "core/http_fingerprint.hpp"
 
-#include <openssl/evp.h>
-
 #include <algorithm>
 #include <initializer_list>
 #include <map>
-#include <memory>
-#include <new>
 #include <optional>
 #include <vector>
 
 #include "core/hex.hpp"
+#include "core/sha256.hpp"
 
 namespace idempotency {
 namespace {
-
-Fingerprint sha256_of(std::initializer_list<std::string_view> pieces) {
-    // Looked up once, because that costs more than hashing a short body.
-    static const EVP_MD* const fetched = EVP_MD_fetch(nullptr, "SHA256", nullptr);
-    const std::unique_ptr<EVP_MD_CTX, decltype(&EVP_MD_CTX_free)> context(EVP_MD_CTX_new(), EVP_MD_CTX_free);
-    bool ok = context && EVP_DigestInit_ex2(context.get(), fetched != nullptr ? fetched : EVP_sha256(), nullptr) == 1;
-    for (const std::string_view piece : pieces) {
-        ok = ok && EVP_DigestUpdate(context.get(), piece.data(), piece.size()) == 1;
-    }
-    Fingerprint hash{};
-    if (!ok || EVP_DigestFinal_ex(context.get(), hash.data(), nullptr) != 1) {
-        throw std::bad_alloc();  // OpenSSL fails only for want of memory
-    }
-    return hash;
-}
 
 std::string with_each_replaced(std::string_view text, std::string_view old, std::string_view replacement) {
     std::string result;

@@ -2,14 +2,12 @@
 // Called by the extension and the client library.
 #include "idempotency/core/key.hpp"
 
-#include <openssl/evp.h>
-
 #include <algorithm>
 #include <array>
-#include <new>
 #include <string>
 
 #include "core/key_parameters.hpp"
+#include "core/sha256.hpp"
 
 namespace idempotency {
 namespace {
@@ -87,10 +85,7 @@ Uuid derived_key(std::span<const std::string_view> parts) {
         joined += ':';
         joined += part;
     }
-    std::array<unsigned char, 32> hash{};
-    if (EVP_Digest(joined.data(), joined.size(), hash.data(), nullptr, EVP_sha256(), nullptr) != 1) {
-        throw std::bad_alloc();
-    }
+    const auto hash = sha256_of({joined});
     Uuid key;
     std::copy_n(hash.begin(), key.bytes.size(), key.bytes.begin());
     key.bytes[6] = static_cast<std::uint8_t>((key.bytes[6] & 0x0F) | 0x80);  // version 8 (RFC 9562 section 5.8)

@@ -13,8 +13,10 @@ import pytest
 from harness import DEADLINE, running_cluster, wait_until
 from stock_server import free_port
 
-JOB = Path(__file__).resolve().parents[2] / os.getenv("BUILD", "build") / "tests/short_job"
+ROOT = Path(__file__).resolve().parents[2]
+JOB = ROOT / os.getenv("BUILD", "build") / "tests/short_job"
 UNFINISHED_JOB = JOB.with_name("unfinished_job")
+BUSY_JOB = JOB.with_name("busy_job")
 PLUGIN_HOST = JOB.with_name("plugin_host")
 PLUGIN = JOB.with_name("libplugin.so")
 EXITS = int(os.getenv("EXITS", "10"))
@@ -37,7 +39,15 @@ with_each_owner = pytest.mark.parametrize("owner", ["local", "global", "exit"])
 def conninfo() -> Iterator[str]:
     with running_cluster(stock_port=free_port()) as cluster:
         cluster.run("as", "psql", "-Xc", "CREATE USER job PASSWORD 'job'", cluster.conninfo)
-        yield f"{cluster.conninfo} host=127.0.0.1 user=job password=job sslmode=require"
+        cluster.run("as", "psql", "-Xc", "CREATE DATABASE job OWNER job", cluster.conninfo)
+        login = "dbname=job user=job password=job"
+        yield f"{cluster.conninfo} host=127.0.0.1 {login} sslmode=require"
+
+
+@pytest.fixture(scope="module")
+def with_keys(conninfo: str) -> str:
+    subprocess.run([ROOT / "migrations/migrate", "portable", conninfo], check=True)
+    return conninfo
 
 
 def run_job(conninfo: str, owner: str, work: str) -> int:
@@ -94,6 +104,15 @@ def test_workers_outlive_a_global_pool(conninfo: str, state: str) -> None:
     for _ in range(EXITS):
         with unfinished_job(conninfo, state) as job:
             assert job.wait(DEADLINE) == 0
+
+
+@pytest.mark.parametrize("tls", ["require", "disable"])
+@pytest.mark.parametrize("wrapper", ["stage", "sealing"])
+def test_workers_serve_requests_during_a_slow_exit(with_keys: str, wrapper: str, tls: str) -> None:
+    command = [str(BUSY_JOB), f"{with_keys} sslmode={tls}", wrapper]
+    environment = os.environ | {"GLIBC_TUNABLES": OVERWRITE_FREED_MEMORY}
+    jobs = (subprocess.run(command, env=environment, timeout=DEADLINE) for _ in range(EXITS))
+    assert Counter(job.returncode for job in jobs) == {0: EXITS}
 
 
 def test_signal_handler_can_exit_while_its_thread_waits_for_a_login() -> None:

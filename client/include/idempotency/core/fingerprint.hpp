@@ -24,7 +24,7 @@ public:
     /// @param method any case, e.g. "POST"
     /// @param path   escaped, as sent, without query, e.g. "/api/v1/orders"
     /// @param body   the whole body; empty when there is none
-    /// @return the fingerprint, or nothing when options.cancelled asked to stop or OpenSSL failed
+    /// @return the fingerprint, or nothing when options.cancelled asked to stop
     [[nodiscard]] std::optional<Fingerprint> compute(std::string_view method, std::string_view path,
                                                      std::string_view body, const CanonicalJsonOptions& options = {});
 
