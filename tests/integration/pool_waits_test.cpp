@@ -79,7 +79,7 @@ TEST_F(WaitingCaller, IsServedInOrderAlthoughItsLoginIsSlow) {
     EXPECT_THAT(served, ::testing::ElementsAre(1, 2, 3, 4, 5));
 }
 
-TEST_F(WaitingCaller, WithTheMostTimeLeftGoesFirstAfterAMissedDeadline) {
+TEST_F(WaitingCaller, KeepsItsPlaceAfterAMissedDeadline) {
     std::optional<Loan> busy(std::in_place, roomy);
     std::optional<Loan> late(std::in_place, roomy);
     with_four_waiting([&] {
@@ -92,7 +92,19 @@ TEST_F(WaitingCaller, WithTheMostTimeLeftGoesFirstAfterAMissedDeadline) {
         late.reset();
         busy.reset();
     });
-    EXPECT_THAT(served, ::testing::ElementsAre(4, 3, 2, 1));
+    EXPECT_THAT(served, ::testing::ElementsAre(1, 2, 3, 4));
+}
+
+TEST_F(WaitingCaller, GivesUpWhileThereIsStillTimeForALoan) {
+    using namespace std::chrono_literals;
+    Pool single(database.conninfo(), 1, {.acquire_timeout = 1min});
+    value_in(single, "SELECT pg_sleep(0.5)");
+    const Loan busy(single);
+    const auto began_at = Clock::now();
+    EXPECT_THROW(Loan(single, began_at + 2s), idempotency::Error);
+    const auto waited = Clock::now() - began_at;
+    EXPECT_GE(waited, 1s);  // half of its time
+    EXPECT_LT(waited, 2s);
 }
 
 TEST_F(WaitingCaller, PassesACallerWhoseWriteCheckGetsNoReply) {
