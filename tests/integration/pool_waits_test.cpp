@@ -42,11 +42,13 @@ protected:
     std::vector<int> served;
 };
 
-TEST_F(OwnLockTimeout, IsReplacedUnlessThePoolIsToldToKeepIt) {
+TEST_F(OwnLockTimeout, IsReplacedOnlyIfThereIsNoneOrThePoolHasAChosenOne) {
     const std::string of_role = limited_conninfo(-1);
     database.value("ALTER ROLE limited_" + database.name() + " SET lock_timeout = '7s'");
     Proxy pooler(of_role);
     pooler.hide_process_ids();
+    Proxy pooler_without_limit(database.conninfo());
+    pooler_without_limit.hide_process_ids();
     const auto in_transaction = [](const std::string& conninfo, idempotency::PoolOptions chosen) {
         std::string seen;
         Pool(conninfo, 1, chosen).run([&](Transaction& transaction) {
@@ -54,16 +56,20 @@ TEST_F(OwnLockTimeout, IsReplacedUnlessThePoolIsToldToKeepIt) {
         });
         return seen;
     };
+    const std::chrono::seconds five{5};
     const auto keep = idempotency::PoolOptions::keep_lock_timeout;
     const std::pair<std::string, std::string> settings[] = {
         {of_role, "7s"},
         {of_role + " options=-clock_timeout=8s", "8s"},
         {pooler.conninfo(), "7s"},
+        {database.conninfo(), "0"},
+        {pooler_without_limit.conninfo(), "0"},
     };
     for (const auto& [conninfo, own] : settings) {
         SCOPED_TRACE(conninfo);
         for (const bool is_declared : {false, true}) {
-            EXPECT_EQ(in_transaction(conninfo, {.transaction_pooler = is_declared}), "5s");
+            EXPECT_EQ(in_transaction(conninfo, {.transaction_pooler = is_declared}), own == "0" ? "5s" : own);
+            EXPECT_EQ(in_transaction(conninfo, {.lock_timeout = five, .transaction_pooler = is_declared}), "5s");
             EXPECT_EQ(in_transaction(conninfo, {.lock_timeout = {}, .transaction_pooler = is_declared}), "0");
             EXPECT_EQ(in_transaction(conninfo, {.lock_timeout = keep, .transaction_pooler = is_declared}), own);
         }

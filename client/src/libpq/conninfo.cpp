@@ -55,6 +55,19 @@ Syntax syntax_of(const std::string& conninfo) {
 
 }  // namespace
 
+bool has_connection_parameter(PGconn* connection, std::string_view keyword) {
+    const std::unique_ptr<PQconninfoOption, decltype(&PQconninfoFree)> given(PQconninfo(connection), PQconninfoFree);
+    if (!given) {
+        throw std::bad_alloc();
+    }
+    for (const PQconninfoOption* parameter = given.get(); parameter->keyword != nullptr; ++parameter) {
+        if (parameter->keyword == keyword) {
+            return parameter->val != nullptr;
+        }
+    }
+    return false;
+}
+
 void throw_connection_failure(const std::string& conninfo, const std::string& reason) {
     // The advice is in the message and not in the hint, because most programs print only what().
     const std::string advice = how_to_write_conninfo;

@@ -8,11 +8,10 @@
 #include <algorithm>
 #include <cstdint>
 #include <limits>
-#include <memory>
-#include <new>
 #include <string_view>
 
 #include "connection_state.hpp"
+#include "conninfo.hpp"
 #include "idempotency/detail/failover.hpp"
 
 namespace idempotency {
@@ -23,15 +22,6 @@ constexpr int keepalive_idle = TCP_KEEPIDLE;
 #else
 constexpr int keepalive_idle = TCP_KEEPALIVE;  // its name on macOS
 #endif
-
-bool has_parameter(const PQconninfoOption* parameters, std::string_view keyword) {
-    for (; parameters->keyword != nullptr; ++parameters) {
-        if (parameters->keyword == keyword) {
-            return parameters->val != nullptr;
-        }
-    }
-    return false;
-}
 
 std::int64_t socket_option(int socket, int level, int name) {
     int value = 0;
@@ -47,12 +37,8 @@ void set_default_keepalives(PGconn* connection) {
     if (socket_option(socket, SOL_SOCKET, SO_KEEPALIVE) == 0) {
         return;  // a Unix socket, or keepalives=0, with which libpq ignores tcp_user_timeout too
     }
-    const std::unique_ptr<PQconninfoOption, decltype(&PQconninfoFree)> given(PQconninfo(connection), PQconninfoFree);
-    if (!given) {
-        throw std::bad_alloc();
-    }
     const auto set_default = [&](std::string_view keyword, int name, int value) {
-        if (!has_parameter(given.get(), keyword)) {
+        if (!has_connection_parameter(connection, keyword)) {
             // If the system refuses an option, the connection still works.
             setsockopt(socket, IPPROTO_TCP, name, &value, sizeof value);
         }
@@ -67,7 +53,7 @@ void set_default_keepalives(PGconn* connection) {
     const std::int64_t seconds = current(keepalive_idle) + current(TCP_KEEPINTVL) * current(TCP_KEEPCNT);
     set_default("tcp_user_timeout", TCP_USER_TIMEOUT,
                 static_cast<int>(std::min<std::int64_t>(1000 * seconds, std::numeric_limits<int>::max())));
-    if (!has_parameter(given.get(), "tcp_user_timeout")) {
+    if (!has_connection_parameter(connection, "tcp_user_timeout")) {
         state_of(connection).default_user_timeout = static_cast<int>(current(TCP_USER_TIMEOUT));
     }
 #endif
