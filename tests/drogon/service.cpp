@@ -411,7 +411,7 @@ void describe(const HttpRequestPtr& request, idempotency::Operation& operation) 
     if (route.starts_with("own")) {
         operation.atomic = false;
     }
-    operation.redirects = false;  // as in a new Operation. A redirect has to commit anyway.
+    operation.redirects = false;  // a redirect has to commit anyway
     if (route == "location") {
         operation.location = "/orders/{resource_id}";
     } else if (route == "ttl") {

@@ -64,7 +64,7 @@ TEST_F(StoredFinal, AnyTextWithItsHeaders) {
     EXPECT_EQ(send(request(key, "{}"), creating()).status, 201);
 }
 
-TEST_F(StoredFinal, ARedirectIfTheOperationSaysSo) {
+TEST_F(StoredFinal, ARedirectAfterAWriteUnlessTheOperationForbidsIt) {
     const auto redirecting = [&](const Request& made, Context& context) {
         creating()(made, context);
         return Response{303, {}, ""};
@@ -74,19 +74,33 @@ TEST_F(StoredFinal, ARedirectIfTheOperationSaysSo) {
         response.headers.set("Location", "/thanks");
         return response;
     };
-    for (const bool redirects : {false, true}) {
-        operation.redirects = redirects;
+    for (const bool is_default : {true, false}) {
+        if (!is_default) {
+            operation.redirects = false;
+        }
+        database.value("TRUNCATE effects");
         const std::string key = new_key();
         const Response first = send(request(key), with_location);
         const Response retry = send(request(key), with_location);
         EXPECT_EQ(first.status, 303);
         EXPECT_EQ(header(retry, "Location"), "/thanks");
-        EXPECT_EQ(header(retry, "Idempotent-Replay"), redirects ? "true" : "");
-        EXPECT_EQ(effects(), redirects ? 1 : 0);
+        EXPECT_EQ(header(retry, "Idempotent-Replay"), is_default ? "true" : "");
+        EXPECT_EQ(effects(), is_default ? 1 : 0);
         send(request(""), with_location);
-        EXPECT_EQ(effects(), redirects ? 2 : 0);
+        EXPECT_EQ(effects(), is_default ? 2 : 0);
     }
-    EXPECT_THAT(observer.events(), ::testing::Contains(::testing::HasSubstr("set Operation::redirects")).Times(1));
+}
+
+TEST_F(NotStored, ARedirectWithoutAWrite) {
+    const std::string key = new_key();
+    const Response first = send(request(key), [](const Request&, Context&) {
+        Response to_login{302, {}, ""};
+        to_login.headers.set("Location", "/login");
+        return to_login;
+    });
+    EXPECT_EQ(header(first, "Location"), "/login");
+    EXPECT_EQ(keys(), 0);
+    EXPECT_EQ(send(request(key), creating()).status, 201);
 }
 
 TEST_F(InProgress, 409AfterLockTimeout) {
@@ -402,8 +416,7 @@ TEST_F(Unstorable, ANumberThatIsTooLargeForJsonbIsReplayedAsItWasSent) {
     EXPECT_EQ(effects(), 1);
 }
 
-TEST_F(Unstorable, AnotherRedirectAfterAWriteIsA500IfTheOperationAllowsRedirects) {
-    operation.redirects = true;
+TEST_F(Unstorable, AnotherRedirectAfterAWriteIsA500) {
     const Response response = send(request(new_key()), [&](const Request&, Context& context) {
         write(context.transaction(), "order");
         return Response{307, {}, ""};
@@ -414,7 +427,6 @@ TEST_F(Unstorable, AnotherRedirectAfterAWriteIsA500IfTheOperationAllowsRedirects
 }
 
 TEST_F(Unstorable, AnotherRedirectDoesNotDropAHookInSilence) {
-    operation.redirects = true;
     bool has_run = false;
     const Response response = send(request(new_key()), [&](const Request&, Context& context) {
         context.on_commit([&] { has_run = true; });

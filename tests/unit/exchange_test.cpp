@@ -242,7 +242,6 @@ TEST_F(Closing, TheServerCanLeaveTheKeyFree) {
 }
 
 TEST_F(Closing, TheServerCanAskForAnUndoOrANewAttempt) {
-    operation.redirects = true;
     Driven& one = running();
     ASSERT_EQ(one.handles(redirect(307), {.sqlstates = {"40P01"}}), "close");
     ASSERT_EQ(one.says("undo"), "undo");
@@ -256,11 +255,10 @@ TEST_F(Closing, AnErrorThatIsNotFinalNeedsNoServer) {
     EXPECT_EQ(running().handles(409, {.may_be_temporary = true}), "respond 409");
 }
 
-TEST_F(Closing, ARedirectIsRolledBackUnlessTheOperationAllowsIt) {
-    EXPECT_EQ(running().handles(redirect(303)), "respond 303");
-    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("Operation::redirects")));
-    operation.redirects = true;
+TEST_F(Closing, ARedirectCommitsUnlessTheOperationForbidsIt) {
     EXPECT_EQ(running().handles(redirect(303)), "close and commit");
+    operation.redirects = false;
+    EXPECT_EQ(running().handles(redirect(303)), "respond 303");
 }
 
 TEST_F(Closing, ASuccessAfterAFailedStatementIsA500) {

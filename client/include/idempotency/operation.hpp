@@ -34,9 +34,10 @@ struct Operation {
     /// The operation as one SQL statement. No handler runs, and a new request needs one round trip to the database.
     /// See run_statement.
     std::string statement = {};
-    /// Whether a redirect (301 to 303) is a success, so that the handler's work commits and a retry is redirected too.
-    /// Otherwise the stage rolls the work back. With libpqxx and Drogon, a redirect is always a success.
-    bool redirects = false;
+    /// Whether a 301, 302 or 303 with a Location is a success, so that the handler's work commits and a retry is
+    /// redirected too. Stage stores no redirect of a handler that has not written. With false, it rolls back after
+    /// every 3xx. With libpqxx and Drogon, a redirect is always a success.
+    bool redirects = true;
     /// Whether the handler runs in steps, for slow calls to other services: see Context::step. Each request needs a key
     /// and a principal.
     bool in_steps = false;

@@ -269,13 +269,11 @@ void Exchange::Machine::warn_of_surprises() const {
                 "a keyed request succeeded, but its handler ran no statement on the connection of its transaction. A"
                 " write on another connection can happen twice. Use the transaction of its context, or a step.");
         }
-    } else if (is_redirect(response)) {
-        request->warn("a redirect has rolled back what its handler did. If it is a success, set Operation::redirects.");
-    } else if (response.status < 400) {
+    } else if (response.status < 400 && !is_redirect(response)) {
         request->warn(
             "a " + std::to_string(response.status) +
             " is not stored, and rolls back what its handler did outside of steps. For a success, use a 303 with a"
-            " Location, and Operation::redirects.");
+            " Location.");
     } else if (run_->seen.has_inner_commit) {
         request->warn(
             "an error response has rolled back an inner transaction that its handler had committed. To keep such a"
