@@ -163,7 +163,7 @@ def charge_a_card_once(folder, db):
         assert (payments, len(Provider.charges)) == (1, 1), (moment, payments, Provider.charges)
     # only a decision is stored, and a declined charge has an id too
     headers = {"Idempotency-Key": key(), **SIGNED_IN}
-    for Provider.status, status in (409, 500), (429, 500), (503, 500), (402, 422), (200, 422):
+    for Provider.status, status in (409, 409), (429, 500), (503, 500), (402, 422), (200, 422):
         response = program.post("/payments", {"amount": 5}, **headers)
         assert response[0] == status, (Provider.status, response)
     assert db.execute("SELECT charge FROM payments").fetchall() == [(None,)]

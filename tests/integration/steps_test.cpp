@@ -57,6 +57,11 @@ protected:
         };
     }
 
+    /// Another stage has its own queues, as that of another process has.
+    Response pay_in_other_process(const Request& made) {
+        return idempotency::Stage(pool, options).handle(operation, [this](const Request&) { return actor; }, made, paying());
+    }
+
     /// A handler with one step, which writes an effect, and this response.
     [[nodiscard]] static Handler writing_then(std::function<Response(Context&)> respond) {
         return [respond = std::move(respond)](const Request&, Context& context) {
@@ -97,14 +102,26 @@ TEST_F(Steps, HoldNoConnectionBetweenThem) {
                 ::testing::ElementsAre("started", "started", "stored 201", "stored 201", "replayed 201"));
 }
 
-TEST_F(Steps, OfCopiesChargeOnceAndAllGetTheFirstResponse) {
-    use(pool);
+TEST_F(Steps, OfACopyWaitForTheirTurnInTheSameProcess) {
+    const std::string key = new_key();
+    bank.while_it_thinks = [&] {
+        if (bank.calls == 1) {
+            EXPECT_EQ(code(send(request(key), paying())), "request_in_progress");
+        }
+    };
+    const Response first = send(request(key), paying());
+    expect_same_response(first, send(request(key), paying()));
+    EXPECT_EQ(bank.calls, 1);
+    expect_payments(1);
+}
+
+TEST_F(Steps, OfCopiesInSeveralProcessesChargeOnceAndAllGetTheFirstResponse) {
     std::barrier all(3);
     bank.while_it_thinks = [&] { all.arrive_and_wait(); };
     const std::string key = new_key();
     std::vector<std::future<Response>> copies;
     for (int i = 0; i < 3; ++i) {
-        copies.push_back(std::async(std::launch::async, [&] { return send(request(key), paying()); }));
+        copies.push_back(std::async(std::launch::async, [&] { return pay_in_other_process(request(key)); }));
     }
     int replays = 0;
     std::set<std::string> bodies;

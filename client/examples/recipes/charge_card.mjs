@@ -8,8 +8,9 @@ const { pool, inSteps } = idempotency(new pg.Pool({ database: 'shop' }), {
 });
 
 /**
- * Returns the decision of the bank. Everything else is an error, so the next retry asks again.
- * @type {(id: string, amount: number) => Promise<{ id: number | null }>}
+ * Returns the decision of the bank, or null while the bank works on another request with this id.
+ * Everything else is an error, so the next retry asks again.
+ * @type {(id: string, amount: number) => Promise<{ id: number | null } | null>}
  */
 async function charge(id, amount) {
   const headers = { 'Content-Type': 'application/json', 'Idempotency-Key': id };
@@ -20,6 +21,7 @@ async function charge(id, amount) {
     signal: AbortSignal.timeout(30_000),
   });
   if (response.status === 402) return { id: null }; // declined
+  if (response.status === 409) return null;
   if (!response.ok) throw new Error(`the bank responded with ${response.status}`);
   return response.json();
 }
@@ -47,6 +49,11 @@ app.post(
     );
     // A late retry may come when the server and the bank have forgotten their keys.
     const decision = payment.charge ? { id: payment.charge } : await charge(id, req.body.amount);
+    if (!decision) {
+      // A 409 with this code is never stored, and tells the client to retry with the same key.
+      res.status(409).set('Retry-After', '1').json({ code: 'request_in_progress' });
+      return;
+    }
     await step('finish', () =>
       pool.query('UPDATE payments SET charge = $2 WHERE id = $1', [id, decision.id]),
     );

@@ -49,9 +49,9 @@ Next Exchange::Machine::start(const std::variant<Actor, Problem>& sender) {
     if (is_left_alone()) {
         return then(Handle{.in_transaction = false}, nullptr);
     }
-    // take_turn() queues the requests of this process that have the same key. A request in steps skips the queue,
-    // because its claim is rolled back before its handler runs. Each step then queues separately.
-    return request->key && !is_around_steps() ? take_turn() : begin();
+    // take_turn() queues the requests of this process that have the same key. For a request in steps, only that queue
+    // keeps its copies from calling a provider at the same time, because PostgreSQL holds nothing between the steps.
+    return request->key ? take_turn() : begin();
 }
 
 void Exchange::Machine::renew_deadline() {
