@@ -7,6 +7,7 @@
 
 #include "refusal_advice.hpp"
 #include "idempotency/detail/failover.hpp"
+#include "location.hpp"
 #include "log_text.hpp"
 #include "retry.hpp"
 #include "program_error.hpp"
@@ -237,6 +238,7 @@ void Call::complete(http::Response& response) const {
     if (response.status == 401 && !response.headers.get("WWW-Authenticate")) {
         response.headers.set("WWW-Authenticate", "Bearer");
     }
+    add_location(operation, response);
     response.headers.set("Correlation-Id", correlation_id);
 }
 

@@ -11,4 +11,7 @@ namespace idempotency {
 /// not read, so it need not be valid.
 [[nodiscard]] std::optional<std::string> text_member_of(std::string_view json, std::string_view name);
 
+/// Like text_member_of(), but also returns the digits of an integer of up to 64 bits.
+[[nodiscard]] std::optional<std::string> text_or_integer_member_of(std::string_view json, std::string_view name);
+
 }  // namespace idempotency

@@ -28,8 +28,9 @@ struct Operation {
     /// so a retry has to send the same bytes. There it gets a 413 only if it has a key, and `ignored_fields` is not
     /// empty.
     std::size_t body_limit = std::size_t{1024} * 1024;
-    /// The Location header of the operation's 201 responses, e.g. "/api/v1/orders/{resource_id}". If this is empty,
-    /// none is added.
+    /// The Location header of the operation's 201 responses, e.g. "/api/v1/orders/{resource_id}". The placeholder
+    /// stands for the member "id" of the JSON body, which can be a UUID, an integer or any text. If this is empty, or
+    /// the body has no such id, no header is added.
     std::string location = {};
     /// The operation as one SQL statement. No handler runs, and a new request needs one round trip to the database.
     /// See run_statement.

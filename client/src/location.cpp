@@ -1,0 +1,37 @@
+// Reads the member "id" of a JSON body, and escapes it for a URL.
+#include "location.hpp"
+
+#include <format>
+#include <string>
+#include <string_view>
+
+#include "installation.hpp"
+#include "json_member.hpp"
+
+namespace idempotency {
+namespace {
+
+/// Keeps only the unreserved characters of RFC 3986, so that an id cannot add a segment, a query or a header.
+std::string percent_encoded(std::string_view text) {
+    constexpr std::string_view unreserved = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~";
+    std::string encoded;
+    for (const char byte : text) {
+        encoded += unreserved.contains(byte) ? std::string(1, byte)
+                                             : std::format("%{:02X}", static_cast<unsigned char>(byte));
+    }
+    return encoded;
+}
+
+}  // namespace
+
+void add_location(const Operation& operation, http::Response& response) {
+    if (response.status != 201 || operation.location.empty() || response.headers.get("Location")) {
+        return;
+    }
+    const std::string id = text_or_integer_member_of(response.body, "id").value_or("");
+    if (!id.empty() && id != "." && id != "..") {  // a client would resolve those dots to another resource
+        response.headers.set("Location", store::filled_in(operation.location, "{resource_id}", percent_encoded(id)));
+    }
+}
+
+}  // namespace idempotency
