@@ -18,6 +18,11 @@ inline constexpr std::array final_error_statuses{400, 403, 404, 409, 410, 412, 4
     return std::ranges::find(final_error_statuses, status) != final_error_statuses.end();
 }
 
+/// Whether an operation can declare this status final too. The others say that the same request can succeed later.
+[[nodiscard]] constexpr bool can_be_declared_final(int status) noexcept {
+    return status >= 400 && status <= 499 && status != 401 && status != 428 && status != 429;
+}
+
 /// Whether the response is stored: a success or a final error.
 [[nodiscard]] constexpr bool is_final(int status) noexcept { return is_success(status) || is_final_error(status); }
 

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "core/final_status.hpp"
 #include "refusal_advice.hpp"
 #include "idempotency/detail/failover.hpp"
 #include "location.hpp"
@@ -36,6 +37,18 @@ Problem other_secret(const store::Installation& installation) {
     problem.members.emplace("reason", "other_secret");
     problem.type = store::type_of_problem(installation, problem.code);
     return problem;
+}
+
+void require_valid_statuses(const Operation& operation) {
+    if (!std::ranges::all_of(operation.temporary_statuses, [](int status) { return status >= 400 && status <= 599; })) {
+        throw ProgramError("Operation::temporary_statuses can only have statuses from 400 to 599");
+    }
+    for (const int status : operation.final_statuses) {
+        if (!can_be_declared_final(status) || store::is_temporary(operation, status)) {
+            throw ProgramError("Operation::final_statuses cannot have " + std::to_string(status) +
+                               ". It takes any 4xx except 401, 428, 429 and those in Operation::temporary_statuses.");
+        }
+    }
 }
 
 Problem content_too_large(const Operation& operation) {
@@ -99,9 +112,7 @@ std::optional<Problem> Call::find_key() {
     if (operation.in_steps && !actor.principal_id) {
         throw ProgramError("an operation in steps needs a principal. Refuse anonymous requests in authenticate.");
     }
-    if (!std::ranges::all_of(operation.temporary_statuses, [](int status) { return status >= 400 && status <= 599; })) {
-        throw ProgramError("Operation::temporary_statuses can only have statuses from 400 to 599");
-    }
+    require_valid_statuses(operation);
     if (!requires_key && !(operation.keyed && header)) {
         // Warn only for a driver such as Stage, where it is easy to forget Operation::keyed. Our other drivers honour
         // keys by default, so they ignore a key only on purpose.

@@ -3,6 +3,7 @@
 #include <string>
 #include <vector>
 
+#include "core/final_status.hpp"
 #include "http/app_principal.hpp"
 #include "http/cookies.hpp"
 #include "http/effect.hpp"
@@ -27,7 +28,8 @@ using enum Members::Kind;
 constexpr Members::Known response_members[] = {
     {"status", number},      {"headers", object},     {"sqlstates", strings},  {"undone", boolean},
     {"secret", boolean},     {"resource_id", string}, {"has_effect", boolean}, {"temporary", boolean},
-    {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean}};
+    {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean},
+    {"final", boolean}};
 
 /// Whether the SQLSTATE is a conflict with another transaction, after which a new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {
@@ -69,6 +71,10 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
     HandlerResponse given;
     given.claim = claim.datum();
     given.status = status_of(response);
+    given.is_declared_final = response.boolean("final");
+    if (given.is_declared_final && !can_be_declared_final(given.status)) {
+        response.refuse("final", "left out unless the status is a 4xx other than 401, 428 and 429");
+    }
     JsonbContainer* const headers = response.object("headers");
     given.headers = headers != nullptr ? headers_in(headers) : Headers();
     given.is_redirect = is_redirect(given.status, *given.headers);

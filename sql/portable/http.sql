@@ -395,7 +395,7 @@ BEGIN
   id := CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END;
   IF id IS NOT NULL
     AND NOT @extschema@.idempotency_succeeds(status, given)
-    AND NOT @extschema@.idempotency_is_final_error(status, given, one_time_secret)
+    AND NOT @extschema@.idempotency_is_final_error(status, given, one_time_secret, false)
   THEN
     RETURN (false, '{}'::json, nullif(body, ''));
   END IF;

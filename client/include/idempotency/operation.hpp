@@ -63,6 +63,9 @@ struct Operation {
     /// first write marks the key, which needs libpqxx, Drogon or AtMostOnce. By default, protocol::Options::atomic
     /// decides.
     std::optional<bool> atomic = {};
+    /// Further statuses that are stored like a 422, so that a retry gets the same refusal. For example, with {402}, a
+    /// retry cannot make a refused transfer after a top-up. List any 4xx except 401, 428, 429 and `temporary_statuses`.
+    std::vector<int> final_statuses = {};
 };
 
 /// An operation with its method and path. idempotency-openapi generates routes from the description of your API.

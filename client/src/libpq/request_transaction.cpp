@@ -3,7 +3,7 @@
 
 #include <memory>
 
-#include "core/final_status.hpp"
+#include "store.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {
@@ -98,7 +98,7 @@ void RequestTransaction::enter_handler(bool holds_key, std::vector<std::function
     activity_before_ = activity();
 }
 
-void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
+void RequestTransaction::leave_handler(const Operation& operation, int status, protocol::Seen& seen) {
     TransactionAccess::State& state = *TransactionAccess::state(transaction_);
     const ConnectionState& session = *state.session;
     RequestScope& request = *session.request;
@@ -113,7 +113,7 @@ void RequestTransaction::leave_handler(int status, protocol::Seen& seen) {
         // rolling back to a savepoint. We treat such an error as handled.
         seen.sqlstates = {session.last_error};
     }
-    if (request.holds_key && is_final_error(status)) {
+    if (request.holds_key && store::is_final_error_of(operation, status)) {
         require_no_error_of_ours(session.last_error);
     }
     seen.has_inner_commit = request.has_inner_commit;

@@ -39,7 +39,7 @@ public:
     /// Records in `seen` what the handler did, after the handler has returned `status`. If the handler has succeeded,
     /// this also reverts its SET ROLE and SET TRANSACTION READ ONLY, so that we can store the response. If the handler
     /// has left a transaction of its own open, the request cannot commit.
-    void leave_handler(int status, protocol::Seen& seen);
+    void leave_handler(const Operation& operation, int status, protocol::Seen& seen);
 
 private:
     /// False for a nested request, which a handler has started by calling the stage on the same connection.

@@ -139,7 +139,7 @@ private:
         }
         transaction_.enter_handler(exchange_.is_keyed(), context_->hooks());
         http::Response response = code_(seen);
-        transaction_.leave_handler(response.status, seen);
+        transaction_.leave_handler(context_->operation(), response.status, seen);
         return exchange_.handled(std::move(response), *context_, std::move(seen));
     }
 

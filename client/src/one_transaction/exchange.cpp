@@ -229,7 +229,7 @@ Next Exchange::Machine::handled(http::Response response, const BasicContext& con
     run_ = Run{std::move(response), context.has_one_time_secret() && !step, std::move(seen), is_kept,
                !context.calls().empty()};
     if (const std::string& failure = run_->seen.failure; !failure.empty()) {
-        const bool hides_temporary_error = is_final_error(run_->response.status) && retry::helps_later(failure);
+        const bool hides_temporary_error = has_final_error() && retry::helps_later(failure);
         if (succeeds() || retry::helps_now(failure) || (hides_temporary_error && request->key)) {
             detail::throw_earlier_failure(failure,
                                           "the handler returned a response although its transaction had failed");
@@ -252,6 +252,10 @@ bool Exchange::Machine::succeeds() const {
     // Steps are never rolled back, so a redirect after them is a success.
     const bool may_redirect = request->operation.redirects || request->operation.in_steps;
     return is_success(run_->response.status) || (may_redirect && is_redirect(run_->response));
+}
+
+bool Exchange::Machine::has_final_error() const {
+    return store::is_final_error_of(request->operation, run_->response.status);
 }
 
 /// Warns if the handler of a keyed request has succeeded without running a statement in the key's transaction. Also
@@ -294,7 +298,7 @@ Next Exchange::Machine::decide() {
     // Operation::redirects, and is otherwise just rolled back. With that option, a 301 to 303 with a Location was
     // handled above as a success, so only others, such as a 304 or a 307, get here.
     const bool is_other_redirect = status < 400 && request->operation.redirects;
-    const bool may_be_stored = is_final_error(status) && !store::is_temporary(request->operation, status);
+    const bool may_be_stored = has_final_error() && !store::is_temporary(request->operation, status);
     const bool needs_server = may_be_stored || is_other_redirect || (status >= 400 && !seen.sqlstates.empty());
     if (!needs_server) {  // this saves a round trip
         return not_stored();
@@ -319,7 +323,7 @@ Next Exchange::Machine::undo() {
 
 Next Exchange::Machine::close() {
     const http::Response& response = run_->response;
-    if (!request->operation.binary && !run_->is_secret && (succeeds() || is_final_error(response.status))) {
+    if (!request->operation.binary && !run_->is_secret && (succeeds() || has_final_error())) {
         require_text(response);
     }
     // idempotency_close does not spend the key after an HTML page or a redirect if the handler had no effect.
@@ -330,7 +334,7 @@ Next Exchange::Machine::close() {
     Query query = request->close(*installation_, *claim_, response, ending, name_of_step());
     // A COMMIT in the same round trip fails unless idempotency_close says commit. So we send both together only if that
     // answer is as good as certain.
-    const bool is_plain_problem = is_final_error(response.status) && response.status != 409 && !run_->is_secret &&
+    const bool is_plain_problem = has_final_error() && response.status != 409 && !run_->is_secret &&
                                   run_->seen.sqlstates.empty() &&
                                   response.headers.get("Content-Type") == "application/problem+json";
     const bool will_commit = (succeeds() || is_plain_problem) && !must_hear_close_;

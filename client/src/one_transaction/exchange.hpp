@@ -97,6 +97,7 @@ private:
     void renew_deadline();
     void time_the_handler();
     [[nodiscard]] bool succeeds() const;
+    [[nodiscard]] bool has_final_error() const;
     void warn_of_surprises() const;
     [[nodiscard]] bool is_left_alone() const {
         return !request->key && !request->service->options.transaction_without_key;
