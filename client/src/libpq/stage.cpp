@@ -2,6 +2,7 @@
 #include "idempotency/stage.hpp"
 
 #include <utility>
+#include <vector>
 
 #include "idempotency/blocking.hpp"
 #include "idempotency/keyed_request.hpp"
@@ -65,6 +66,9 @@ private:
     protocol::Respond run(protocol::Next next, Code code) {
         code_ = std::move(code);
         protocol::Respond respond = protocol::run(exchange_, std::move(next), *this);
+        if (owes_refusal_work(respond.response)) {
+            respond = commit_refusal_work_alone(std::move(respond));
+        }
         // A hook that runs a statement borrows a new connection, so end() gives that connection back after each hook.
         exchange_.finish(context_, [this] { end(); });
         return respond;
@@ -82,7 +86,9 @@ private:
         protocol::Exchange step = exchange_.step(name, *context_);
         Driver driver(stage_, step, context_);
         driver.is_step_ = true;
+        const std::size_t earlier_work = context_->refusal_work_.size();
         return step.result(driver.run(step.start(step.actor()), [&](protocol::Seen&) {
+            context_->refusal_work_.resize(earlier_work);  // forgets what an earlier attempt at this step has added
             return http::Response{200, {}, code(driver.transaction_.get())};
         }));
     }
@@ -114,9 +120,14 @@ private:
         // Only a request with a key has queries, and its first ones find out how long a claim can wait.
         state().limit_replies(stage_.service_.wait_limit());
         try {
-            return first_row_of(query.commits ? state().execute_and_commit(std::move(statement))
-                                              // cppcheck-suppress accessMoved ; only one branch moves `statement`
-                                              : state().execute(std::move(statement)));
+            if (query.commits && !refusal_) {
+                return first_row_of(state().execute_and_commit(std::move(statement)));
+            }
+            protocol::Values row = first_row_of(state().execute(std::move(statement)));
+            if (query.commits) {
+                commit();
+            }
+            return row;
         } catch (const Error& error) {
             // After the claim, or in a nested request, it is a handler that has made the transaction read-only.
             if (is_claiming_ && !state().outer) {
@@ -126,28 +137,78 @@ private:
         }
     }
 
-    void commit() override { transaction_.get().commit(); }
+    void commit() override {
+        if (refusal_ && !is_claiming_) {  // idempotency_close has stored the refusal, and has forbidden further writes
+            state().end_read_only();
+            run_refusal_work();
+        }
+        transaction_.get().commit();
+    }
 
     protocol::Next handle(protocol::Handle handle) override {
+        refusal_.reset();
         if (!is_step_) {
             context_.emplace(new_context());
         }
         protocol::Seen seen;
-        if (!handle.in_transaction) {
-            http::Response response = code_(seen);
-            return exchange_.handled(std::move(response), *context_);
+        if (handle.in_transaction) {
+            transaction_.enter_handler(exchange_.is_keyed(), context_->hooks());
         }
-        transaction_.enter_handler(exchange_.is_keyed(), context_->hooks());
         http::Response response = code_(seen);
-        transaction_.leave_handler(context_->operation(), response.status, seen);
+        if (handle.in_transaction) {
+            transaction_.leave_handler(context_->operation(), response.status, seen);
+        }
+        if (response.status / 100 == 4 && !context_->refusal_work_.empty()) {
+            refusal_ = Refusal{response.status};
+        }
         return exchange_.handled(std::move(response), *context_, std::move(seen));
     }
+
+    // --- Context::on_refusal.
+
+    /// The work is guarded as a handler is, because it could end the transaction that holds the key.
+    void run_refusal_work() {
+        refusal_.value().has_run_work = true;
+        transaction_.enter_handler(exchange_.is_keyed(), context_->hooks());
+        for (const auto& work : std::vector(context_->refusal_work_)) {  // a copy, in case that the work adds more
+            work(transaction_.get());
+        }
+        protocol::Seen ignored;
+        transaction_.leave_handler(context_->operation(), refusal_->status, ignored);
+    }
+
+    /// Whether the client is about to get the handler's refusal, which was not stored.
+    [[nodiscard]] bool owes_refusal_work(const http::Response& response) const {
+        return refusal_ && !refusal_->has_run_work && response.status == refusal_->status &&
+               !response.headers.get("Idempotent-Replay");
+    }
+
+    /// @return `refused`, or the problem that takes its place if the work fails
+    protocol::Respond commit_refusal_work_alone(protocol::Respond refused) {
+        try {
+            begin();
+            run_refusal_work();
+            transaction_.get().commit();
+            end();
+            return refused;
+        } catch (...) {
+            end();
+            return protocol::run(exchange_, exchange_.failed(std::current_exception()), *this);
+        }
+    }
+
+    /// The 4xx of the handler's last run, if that has called Context::on_refusal.
+    struct Refusal {
+        int status;
+        bool has_run_work = false;
+    };
 
     const Stage& stage_;
     protocol::Exchange& exchange_;
     std::optional<Context>& context_;  ///< the context of the last run of the handler
     RequestTransaction transaction_;
     Code code_;
+    std::optional<Refusal> refusal_;
     /// Whether this driver runs one step of a handler. A step gets no new Context, but shares the handler's.
     bool is_step_ = false;
     bool is_statement_ = false;  ///< Operation::statement takes the place of a handler

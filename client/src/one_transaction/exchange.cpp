@@ -281,7 +281,7 @@ void Exchange::Machine::warn_of_surprises() const {
     } else if (run_->seen.has_inner_commit) {
         request->warn(
             "an error response has rolled back an inner transaction that its handler had committed. To keep such a"
-            " write, use a connection of a second pool, or atomic = false with libpqxx or Drogon.");
+            " write, use Context::on_refusal with Stage, or atomic = false with libpqxx or Drogon.");
     }
 }
 
