@@ -1,9 +1,10 @@
-// Tells a malformed connection string from a database that is unavailable.
+// Looks parameters up, and tells a malformed connection string from a database that is unavailable.
 #include "conninfo.hpp"
 
 #include <libpq-fe.h>
 
 #include <memory>
+#include <new>
 #include <string_view>
 
 #include "idempotency/detail/usage_error.hpp"
