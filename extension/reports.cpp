@@ -1,7 +1,7 @@
-// The reports idempotency_lookup, idempotency_open_cases and idempotency_stored_secrets. Their callers need no
-// privilege on idempotency_keys, because each report switches to the table's owner. It then calls an SQL function that
-// the SQL-only installation uses too. SECURITY DEFINER would be unsafe: it would run as a superuser, and even a read of
-// the table can run code that the table's owner has written. An update makes the same switch.
+// The reports, such as idempotency_lookup and idempotency_open_cases. Their callers need no privilege on
+// idempotency_keys, because each report switches to the table's owner. It then calls an SQL function that the SQL-only
+// installation uses too. SECURITY DEFINER would be unsafe: it would run as a superuser, and even a read of the table
+// can run code that the table's owner has written. An update makes the same switch.
 #include <array>
 #include <optional>
 #include <string>
@@ -76,6 +76,11 @@ PG_ENTRY(idempotency_lookup, RECORDOID, TEXTOID, TEXTOID, TEXTOID, BOOLOID) {
 PG_ENTRY(idempotency_open_cases, RECORDOID) {
     using namespace idempotency;
     return report(fcinfo, "idempotency_count_open_cases", silent_since());
+}
+
+PG_ENTRY(idempotency_unfinished_stats, RECORDOID) {
+    using namespace idempotency;
+    return report(fcinfo, "idempotency_count_unfinished", silent_since());
 }
 
 PG_ENTRY(idempotency_stored_secrets, RECORDOID, INT4OID) {

@@ -24,7 +24,7 @@ TASKS = {
     "Clean up and monitor": "cleanup schedule_cleanup erase stats stored_secrets remove_secrets",
     "Find and settle a request": (
         "lookup open_cases unknown_outcomes prolong_cases resolve release resolve_case release_case"
-        " reopen_case"
+        " reopen_case unfinished_requests unfinished_stats"
     ),
 }
 # Applications do not call these, so the page only names them.

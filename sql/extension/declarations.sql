@@ -228,6 +228,10 @@ CREATE FUNCTION @extschema@.idempotency_open_cases()
 RETURNS TABLE (cases bigint, oldest_age interval, first_expiry timestamptz)
 LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'idempotency_open_cases';
 
+CREATE FUNCTION @extschema@.idempotency_unfinished_stats()
+RETURNS TABLE (requests bigint, oldest_age interval, first_expiry timestamptz)
+LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'idempotency_unfinished_stats';
+
 CREATE FUNCTION @extschema@.idempotency_stored_secrets(sample integer DEFAULT 20000)
 RETURNS TABLE (action text, reason text, responses bigint)
 LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'idempotency_stored_secrets';

@@ -132,6 +132,11 @@ COMMENT ON FUNCTION @extschema@.idempotency_open_cases() IS
 'expires (null if none does). Reads the whole table, on which its caller needs no privilege. '
 'Example: SELECT cases, oldest_age FROM idempotency_open_cases();';
 
+COMMENT ON FUNCTION @extschema@.idempotency_unfinished_stats() IS
+'Counts the unfinished requests in steps that are older than `takeover_after`, and says how old '
+'the oldest is and when the first expires. Reads the whole table, on which its caller needs no '
+'privilege. Example: SELECT requests, oldest_age FROM idempotency_unfinished_stats();';
+
 COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets(integer) IS
 'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
 'secret. It reads ten responses per action among the latest `sample` keys with a body or a token, '

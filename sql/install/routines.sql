@@ -26,9 +26,11 @@ AS $$
     ('idempotency_schedule_cleanup', 'worker'),
     ('idempotency_stats', 'worker'),
     ('idempotency_stored_secrets', 'worker'),
+    ('idempotency_unfinished_stats', 'worker'),
     -- These reports show no response and no key, so pg_monitor gets them.
     ('idempotency_open_cases', 'monitor'),
-    ('idempotency_stored_secrets', 'monitor')
+    ('idempotency_stored_secrets', 'monitor'),
+    ('idempotency_unfinished_stats', 'monitor')
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_purposes() IS

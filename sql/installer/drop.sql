@@ -13,7 +13,8 @@ DECLARE
     grant, has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release,
     resolve, save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes,
     version, prolong_cases, release_case, remove_secrets, reopen_case, resolve_case,
-    waiting, begin_result, claim_result, end_result, ending, http_response, next}';
+    unfinished_requests, unfinished_stats, waiting,
+    begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;
   dependents text;

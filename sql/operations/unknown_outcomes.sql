@@ -40,6 +40,29 @@ COMMENT ON FUNCTION @extschema@.idempotency_state_of_attempt(
   integer, jsonb, timestamptz, timestamptz) IS
 'Internal: whether an attempt is running, has left its key free, has finished, or is unknown.';
 
+CREATE FUNCTION @extschema@.idempotency_warn_of_hidden_keys(keys regclass, listed text)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF row_security_active(keys) AND NOT (
+    SELECT coalesce(
+      bool_and(polpermissive) AND bool_or(pg_get_expr(polqual, polrelid) = 'true'), false)
+    FROM pg_policy
+    WHERE polrelid = keys AND polcmd IN ('r', '*')
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE')))
+  THEN
+    RAISE WARNING 'row-level security can hide % from this role', listed USING
+      DETAIL = 'No policy of idempotency_keys shows it the keys of all principals.',
+      HINT = 'Use a role with BYPASSRLS, or give this role a policy FOR SELECT USING (true).';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_warn_of_hidden_keys(regclass, text) IS
+'Internal: warns if a list that the calling role reads from the keys can be incomplete.';
+
 CREATE FUNCTION @extschema@.idempotency_unknown_outcomes()
 RETURNS TABLE (
   principal_id uuid, key uuid, action text, created_at timestamptz, first_status integer)
@@ -55,18 +78,8 @@ DECLARE
   keys regclass := home || '.idempotency_keys';
   silent_since timestamptz;
 BEGIN
-  IF row_security_active(keys) AND NOT (
-    SELECT coalesce(
-      bool_and(polpermissive) AND bool_or(pg_get_expr(polqual, polrelid) = 'true'), false)
-    FROM pg_policy
-    WHERE polrelid = keys AND polcmd IN ('r', '*')
-    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE')))
-  THEN
-    RAISE WARNING 'row-level security can hide open cases from this role' USING
-      DETAIL = 'No policy of idempotency_keys shows it the keys of all principals.',
-      HINT = 'Use a role with BYPASSRLS, or give this role a policy FOR SELECT USING (true).';
-  END IF;
-
+  EXECUTE format('SELECT %s.idempotency_warn_of_hidden_keys($1, $2)', home)
+  USING keys, text 'open cases';
   EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
   -- MATERIALIZED keeps our function on this server, because a worker of Citus may not have it.
   RETURN QUERY EXECUTE format($query$

@@ -83,6 +83,17 @@ BEGIN ATOMIC
       keys, @extschema@.idempotency_silent_since()) AS counted;
 END;
 
+CREATE FUNCTION @extschema@.idempotency_unfinished_stats()
+RETURNS TABLE (requests bigint, oldest_age interval, first_expiry timestamptz)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+  SELECT counted.*
+  FROM @extschema@.idempotency_keys_to_read(true) AS keys,
+    @extschema@.idempotency_count_unfinished(
+      keys, @extschema@.idempotency_silent_since()) AS counted;
+END;
+
 CREATE FUNCTION @extschema@.idempotency_stored_secrets(sample integer DEFAULT 20000)
 RETURNS TABLE (action text, reason text, responses bigint)
 LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER

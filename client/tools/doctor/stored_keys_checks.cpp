@@ -1,4 +1,4 @@
-// Checks of what the table of keys holds: unknown outcomes that wait for a person, and secrets in responses.
+// Checks of what the table of keys holds: requests that wait for a person, and secrets in responses.
 // Read by examine.cpp.
 #include "check.hpp"
 #include "doctor_sql.hpp"
@@ -13,6 +13,12 @@ std::vector<Check> stored_keys_checks() {
          .in_schema = true,
          .sql = sql::open_cases,
          .rights = "GRANT EXECUTE ON FUNCTION {schema}.idempotency_open_cases TO {role};"},
+        {.name = "unfinished",
+         .about = "no request in steps has been unfinished for long",
+         .needs = Needs::purposes,
+         .in_schema = true,
+         .sql = sql::unfinished,
+         .rights = "GRANT EXECUTE ON FUNCTION {schema}.idempotency_unfinished_stats TO {role};"},
         {.name = "secrets",
          .about = "no sampled response seems to hold a secret",
          .needs = Needs::reports,

@@ -69,7 +69,7 @@ sql postgres 'DROP FUNCTION nothing CASCADE'
 sql postgres 'CREATE ROLE monitor LOGIN'
 gets_there() {
   local check
-  for check in version cleanup_job cleanup_job partitions expired open_cases secrets waiting multixacts; do types "$check"; done
+  for check in version cleanup_job cleanup_job partitions expired open_cases unfinished secrets waiting multixacts; do types "$check"; done
   diagnose
 }
 role=monitor

@@ -17,6 +17,12 @@ sql postgres 'DELETE FROM idempotency_keys' "UPDATE cron.job SET schedule = '*/5
 stored() { # COLUMNS VALUES
   sql postgres "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at, $1) VALUES ($(key 1), 'POST /a', '', now() + '1 day', $2)"
 }
+stored 'state, response_status' "'completed', 102"
+test_that a_running_request_in_steps_is_no_fault is_ok unfinished
+sql postgres "UPDATE idempotency_keys SET created_at = now() - interval '2 hours'"
+test_that an_old_one_is_told ends_with 1 'warning  unfinished .*in steps: 1, the oldest from 02:00' diagnose_only unfinished
+test_that what_it_says_lists_the_unfinished_request ends_with 0 'POST /a' types unfinished
+sql postgres 'DELETE FROM idempotency_keys'
 stored 'response_status, response_body, created_at' "101, '{}', now() - interval '2 hours'"
 test_that an_unknown_outcome_is_told ends_with 1 'warning  open_cases .*unknown outcome: 1, the oldest 02:00' diagnose_only open_cases
 test_that what_it_says_lists_the_unknown_outcome ends_with 0 'POST /a' types open_cases
@@ -88,7 +94,7 @@ SQL
 "$(cat "$cluster/bindir")/pgbench" --no-vacuum --client 4 --transactions 1000000000 --file "$work/request.sql" "$(conninfo)" >"$work/load" 2>&1 &
 load=$!
 becomes t postgres 'SELECT count(*) > 1000 FROM idempotency_keys'
-test_that ordinary_load_is_no_fault ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 22 ok' diagnose
+test_that ordinary_load_is_no_fault ends_with 0 '^ok: 0 critical, 0 warning, 0 unknown, 23 ok' diagnose
 test_that requests_went_on_meanwhile kill -0 "$load"
 kill "$load"
 wait "$load" || true
@@ -134,8 +140,8 @@ rows_read() { # by the sessions that have ended
     FROM pg_stat_user_tables AS t WHERE relname = 'idempotency_keys_old'"
 }
 before=$(rows_read)
-# The checks open_cases and secrets are about the rows themselves.
-test_that it_examines_a_large_partition ends_with 0 '^ok  *expired ' diagnose --skip open_cases --skip secrets --skip cleanup_job
+# The checks open_cases, unfinished and secrets are about the rows themselves.
+test_that it_examines_a_large_partition ends_with 0 '^ok  *expired ' diagnose --skip open_cases --skip unfinished --skip secrets --skip cleanup_job
 test_that it_reads_few_rows_of_a_large_partition [ $(($(rows_read) - before)) -lt 1000 ]
 fault a_live_key_keeps_expired_ones warning expired 'the cleanup does not keep up; expired keys: 1, the oldest 1 day 12:00' \
   "UPDATE idempotency_keys SET expires_at = now() - interval '36 hours' WHERE expires_at < now()"

@@ -11,7 +11,7 @@ code AS (
     AS o (oid, name, schema, owner, runs_as_owner)
   JOIN installed AS n ON n.oid = o.schema JOIN pg_roles AS r ON r.oid = o.owner
   WHERE o.name IN ('idempotency_setting', 'idempotency_key', 'idempotency_stats',
-    'idempotency_waiting', 'idempotency_install_purposes',
+    'idempotency_waiting', 'idempotency_install_purposes', 'idempotency_unfinished_stats',
     'idempotency_open_cases', 'idempotency_stored_secrets', 'idempotency_cleanup')
 ), code_owner AS (
   SELECT owner::regrole AS name
