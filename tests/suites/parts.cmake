@@ -33,6 +33,8 @@ suite(libpqxx SECONDS 186 BUILDS extension idempotency_protocol INSTALLS @protoc
 # examples drain on SIGTERM, and a temporary Stage gets a warning.
 suite(http_servers SECONDS 77 BUILDS extension installed orders_server INSTALLS @pytest @adapters
   RUNS ${pytest} tests/docs/http_servers_test.py)
+suite(http_servers.payments SECONDS 20 BUILDS extension installed orders_server INSTALLS @pytest @adapters
+  RUNS ${pytest} tests/docs/payments_test.py)
 suite(http_servers.temporaries SECONDS 12 BUILDS extension installed orders_server INSTALLS @pytest @adapters
   RUNS ${pytest} tests/unit/temporaries_test.py)
 
