@@ -1,22 +1,19 @@
-// Handlers with a Context that is built by hand, beginning with the test that docs/stage.md shows.
+// The test of a handler that docs/stage.md shows.
 #include <gmock/gmock.h>
 
-#include <cstdlib>
 #include <fstream>
 #include <sstream>
 
 #include "manual.hpp"
+#include "test_database.hpp"
 
 // The guide's reader defines it on the command line.
-#define TEST_DATABASE server_conninfo()
+#define TEST_DATABASE my_shop::conninfo_of_new_database()
 
 namespace my_shop {
-std::string server_conninfo() {
-    const char* const conninfo = std::getenv("IDEMPOTENCY_TEST_CONNINFO");
-    if (conninfo == nullptr) {
-        throw std::runtime_error("run this test with tests/integration/run.sh");
-    }
-    return std::string(conninfo) + " dbname=postgres";
+std::string conninfo_of_new_database() {
+    static const TestDatabase database;
+    return database.conninfo();
 }
 }  // namespace my_shop
 
@@ -24,6 +21,7 @@ std::string server_conninfo() {
 #include <gtest/gtest.h>
 
 #include <idempotency/stage.hpp>
+#include <random>
 
 namespace my_shop {
 using namespace idempotency;
@@ -33,21 +31,19 @@ http::Response add_note(const http::Request& request, Context& context) {
     return http::Response::json(201, "{}");
 }
 
-TEST(AddNote, StoresTheBody) {
-    Pool pool(TEST_DATABASE);
-    const Loan loan(pool);
-    Transaction tx = Transaction::begin(loan.connection);  // rolls back at the end
-    tx.execute("CREATE TEMP TABLE notes (body text)");
+TEST(AddNote, StoresOneNoteForARequestAndItsRetry) {
+    Pool pool(TEST_DATABASE, 1);  // one connection, which has the temporary table
+    pool.run([](Transaction& tx) { tx.execute("CREATE TEMP TABLE notes (body text)"); });
+    const Stage stage(pool, {.create_principals = true, .key_format = "text"});
 
-    // The context keeps references, so these must be variables.
-    const Operation operation{.action = "notes.add"};
-    const Actor actor = Actor::of("ann");
-    const std::string correlation_id = "test";
-    const std::optional<std::string> key;
-    Context context(tx, operation, actor, correlation_id, key, /*attempt=*/1);
+    const Operation operation{.action = "notes.add", .keyed = true};
+    const auto ann = [](const http::Request&) { return Actor::of("ann"); };
+    http::Request request{"POST", "/notes", {}, "tea"};
+    request.headers.set("Idempotency-Key", std::to_string(std::random_device()()));
+    EXPECT_EQ(stage.handle(operation, ann, request, add_note).status, 201);
+    EXPECT_EQ(stage.handle(operation, ann, request, add_note).status, 201);
 
-    EXPECT_EQ(add_note({"POST", "/notes", {}, "tea"}, context).status, 201);
-    EXPECT_EQ(tx.execute("TABLE notes")[0]["body"].as<std::string>(), "tea");
+    pool.run([](Transaction& tx) { EXPECT_EQ(tx.execute("TABLE notes").size(), 1U); });
 }
 }  // namespace my_shop
 
