@@ -1,8 +1,7 @@
 // POST /payments charges a card once, and POST /transfers moves money between accounts. It needs these tables:
 //
-//     CREATE TABLE payments (id serial PRIMARY KEY, reference uuid UNIQUE, cents integer CHECK (cents > 0), charge text);
-//     CREATE TABLE accounts (name text PRIMARY KEY, cents integer NOT NULL);
-//     CREATE TABLE audit (note text);
+//     CREATE TABLE payments (id serial PRIMARY KEY, reference uuid UNIQUE, cents integer CHECK (cents > 0), charge
+//     text); CREATE TABLE accounts (name text PRIMARY KEY, cents integer NOT NULL); CREATE TABLE audit (note text);
 #include <idempotency/adapters/httplib.hpp>
 
 #include <any>
@@ -47,9 +46,10 @@ http::Response transfer(const http::Request& request, Context& context) {
     }
     Transaction& tx = context.transaction();
     tx.execute("UPDATE accounts SET cents = cents + $1 WHERE name = 'shop'", {*cents});
-    const Rows left = tx.execute("UPDATE accounts SET cents = cents - $1 WHERE name = $2 AND cents >= $1"
-                                 " RETURNING to_json(accounts)",
-                                 {*cents, std::any_cast<std::string>(context.actor().data)});
+    const Rows left = tx.execute(
+        "UPDATE accounts SET cents = cents - $1 WHERE name = $2 AND cents >= $1"
+        " RETURNING to_json(accounts)",
+        {*cents, std::any_cast<std::string>(context.actor().data)});
     if (left.size() == 0) {
         return refuse(context, "insufficient_funds");  // the shop's credit is rolled back
     }
@@ -64,7 +64,8 @@ http::Response pay(const std::string& provider, const http::Request& request, Co
     }
     const Uuid reference = context.key("payment");
     context.step("reserve", [&](Transaction& tx) {
-        tx.execute("INSERT INTO payments (reference, cents) VALUES ($1, $2) ON CONFLICT DO NOTHING", {reference, *cents});
+        tx.execute("INSERT INTO payments (reference, cents) VALUES ($1, $2) ON CONFLICT DO NOTHING",
+                   {reference, *cents});
         return "";
     });
 
@@ -83,8 +84,10 @@ http::Response pay(const std::string& provider, const http::Request& request, Co
     }
 
     return http::Response::json(201, context.step("finish", [&](Transaction& tx) {
-        return tx.execute("UPDATE payments SET charge = $2 WHERE reference = $1 RETURNING to_json(payments)",
-                          {reference, charge->body})[0][0].as<std::string>();
+        return tx
+            .execute("UPDATE payments SET charge = $2 WHERE reference = $1 RETURNING to_json(payments)",
+                     {reference, charge->body})[0][0]
+            .as<std::string>();
     }));
 }
 

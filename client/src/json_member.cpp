@@ -14,7 +14,9 @@ public:
     explicit MemberFinder(std::string_view name) : name_(name) {}
 
     [[nodiscard]] std::optional<std::string> take_text() { return std::move(text_); }
-    [[nodiscard]] std::optional<std::string> take_text_or_digits() { return digits_ ? std::move(digits_) : take_text(); }
+    [[nodiscard]] std::optional<std::string> take_text_or_digits() {
+        return digits_ ? std::move(digits_) : take_text();
+    }
 
     bool key(std::string& name) override {
         is_at_member_ = depth_ == 1 && name == name_;

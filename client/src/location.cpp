@@ -16,8 +16,8 @@ std::string percent_encoded(std::string_view text) {
     constexpr std::string_view unreserved = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~";
     std::string encoded;
     for (const char byte : text) {
-        encoded += unreserved.contains(byte) ? std::string(1, byte)
-                                             : std::format("%{:02X}", static_cast<unsigned char>(byte));
+        encoded +=
+            unreserved.contains(byte) ? std::string(1, byte) : std::format("%{:02X}", static_cast<unsigned char>(byte));
     }
     return encoded;
 }

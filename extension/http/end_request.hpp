@@ -19,8 +19,8 @@ struct HandlerResponse {
     bool is_binary = false;
     bool is_redirect = false;  ///< whether the response is a 301, 302 or 303 with a Location
     bool is_secret = false;
-    bool has_effect = false;       ///< whether the handler had an effect outside of this transaction, such as a step
-    bool is_final_anyway = false;  ///< set if idempotency_end_attempt says to store the response, whatever its status
+    bool has_effect = false;         ///< whether the handler had an effect outside of this transaction, such as a step
+    bool is_final_anyway = false;    ///< set if idempotency_end_attempt says to store the response, whatever its status
     bool is_declared_final = false;  ///< whether the operation lists this status among its final errors
     /// Whether the handler was not written for a key, so that it may have an effect that we cannot see, such as an
     /// email.

@@ -37,7 +37,8 @@ struct Service {
         if (seals) {
             return once.handle(operation, Actor::of("ann"), request, [&] { return created(); });
         }
-        return stage.handle(operation, [](const http::Request&) { return Actor::of("ann"); }, request, created);
+        return stage.handle(
+            operation, [](const http::Request&) { return Actor::of("ann"); }, request, created);
     }
 
     Pool pool;

@@ -43,7 +43,8 @@ TEST_F(Location, HasAnyIdOfAPlainOrSealedResponse) {
 }
 
 TEST_F(Location, HasTheIntegerIdOfAStatement) {
-    operation.statement = "INSERT INTO effects VALUES ('order') RETURNING 201 AS status, json_build_object('id', 7) AS body";
+    operation.statement =
+        "INSERT INTO effects VALUES ('order') RETURNING 201 AS status, json_build_object('id', 7) AS body";
     const std::string key = new_key();
     const Response first = send(request(key), {});
     EXPECT_EQ(header(first, "Location"), "/orders/7");

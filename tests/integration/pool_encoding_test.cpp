@@ -15,9 +15,7 @@ protected:
     const std::string name = "latin1_" + database.name();
 };
 
-TEST_F(Latin1Database, GetsAndSendsUtf8) {
-    EXPECT_EQ(value_with("", "SELECT length('Größe') || chr(223)"), "5ß");
-}
+TEST_F(Latin1Database, GetsAndSendsUtf8) { EXPECT_EQ(value_with("", "SELECT length('Größe') || chr(223)"), "5ß"); }
 
 TEST_F(Latin1Database, KeepsTheEncodingThatItsUserHasNamed) {
     EXPECT_EQ(value_with("client_encoding=LATIN1", "SELECT chr(223)"), "\xDF");

@@ -59,7 +59,9 @@ protected:
 
     /// Another stage has its own queues, as that of another process has.
     Response pay_in_other_process(const Request& made) {
-        return idempotency::Stage(pool, options).handle(operation, [this](const Request&) { return actor; }, made, paying());
+        return idempotency::Stage(pool, options)
+            .handle(
+                operation, [this](const Request&) { return actor; }, made, paying());
     }
 
     /// A handler with one step, which writes an effect, and this response.

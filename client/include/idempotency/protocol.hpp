@@ -57,6 +57,7 @@ struct Handle {
     bool in_transaction = true;
 };
 
+/// What the driver has to do next.
 using Next = std::variant<Wait, Begin, Command, Query, Commit, Handle, Respond>;
 
 /// What the driver has seen while the handler ran.

@@ -505,9 +505,11 @@ AS $$
     ('idempotency_schedule_cleanup', 'worker'),
     ('idempotency_stats', 'worker'),
     ('idempotency_stored_secrets', 'worker'),
+    ('idempotency_unfinished_stats', 'worker'),
     -- These reports show no response and no key, so pg_monitor gets them.
     ('idempotency_open_cases', 'monitor'),
-    ('idempotency_stored_secrets', 'monitor')
+    ('idempotency_stored_secrets', 'monitor'),
+    ('idempotency_unfinished_stats', 'monitor')
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_purposes() IS
@@ -2079,6 +2081,29 @@ COMMENT ON FUNCTION @extschema@.idempotency_state_of_attempt(
   integer, jsonb, timestamptz, timestamptz) IS
 'Internal: whether an attempt is running, has left its key free, has finished, or is unknown.';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_warn_of_hidden_keys(keys regclass, listed text)
+RETURNS void
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+  IF row_security_active(keys) AND NOT (
+    SELECT coalesce(
+      bool_and(polpermissive) AND bool_or(pg_get_expr(polqual, polrelid) = 'true'), false)
+    FROM pg_policy
+    WHERE polrelid = keys AND polcmd IN ('r', '*')
+    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE')))
+  THEN
+    RAISE WARNING 'row-level security can hide % from this role', listed USING
+      DETAIL = 'No policy of idempotency_keys shows it the keys of all principals.',
+      HINT = 'Use a role with BYPASSRLS, or give this role a policy FOR SELECT USING (true).';
+  END IF;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_warn_of_hidden_keys(regclass, text) IS
+'Internal: warns if a list that the calling role reads from the keys can be incomplete.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_unknown_outcomes()
 RETURNS TABLE (
   principal_id uuid, key uuid, action text, created_at timestamptz, first_status integer)
@@ -2094,18 +2119,8 @@ DECLARE
   keys regclass := home || '.idempotency_keys';
   silent_since timestamptz;
 BEGIN
-  IF row_security_active(keys) AND NOT (
-    SELECT coalesce(
-      bool_and(polpermissive) AND bool_or(pg_get_expr(polqual, polrelid) = 'true'), false)
-    FROM pg_policy
-    WHERE polrelid = keys AND polcmd IN ('r', '*')
-    AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE role = 0 OR pg_has_role(role, 'USAGE')))
-  THEN
-    RAISE WARNING 'row-level security can hide open cases from this role' USING
-      DETAIL = 'No policy of idempotency_keys shows it the keys of all principals.',
-      HINT = 'Use a role with BYPASSRLS, or give this role a policy FOR SELECT USING (true).';
-  END IF;
-
+  EXECUTE format('SELECT %s.idempotency_warn_of_hidden_keys($1, $2)', home)
+  USING keys, text 'open cases';
   EXECUTE format('SELECT %s.idempotency_silent_since()', home) INTO silent_since;
   -- MATERIALIZED keeps our function on this server, because a worker of Citus may not have it.
   RETURN QUERY EXECUTE format($query$
@@ -2253,6 +2268,89 @@ COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases(interval) IS
 'Keeps each open case, and the stored redirects that led to it, for at least `ttl` from now. '
 'Returns the number of cases, which expire only if `unknown_outcome_ttl` is set. Reads the whole '
 'table. Example: SELECT idempotency_prolong_cases(''30 days'');';
+-- Lists and counts the requests in steps that have finished a step, but have no response yet. A
+-- retry can finish such a request, so it is no open case. But if no retry comes, its card may be
+-- charged without a payment to show for it.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_unfinished_requests()
+RETURNS TABLE (
+  principal_id uuid, key uuid, action text, age interval, finished_steps text[],
+  expires_at timestamptz)
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+  home regnamespace := coalesce(
+    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
+    to_regnamespace('@extschema@'));
+  keys regclass := home || '.idempotency_keys';
+BEGIN
+  EXECUTE format('SELECT %s.idempotency_warn_of_hidden_keys($1, $2)', home)
+  USING keys, text 'unfinished requests';
+
+  -- A step has the fingerprint of its request, and that request's action before its own name. Equal
+  -- requests with different keys share both, so only the step's key tells whose it is. That key is
+  -- derived from the one that the client has sent, which can be up to 20 redirects earlier.
+  -- MATERIALIZED keeps our functions on this server, because a worker of Citus may not have them.
+  RETURN QUERY EXECUTE format($query$
+    WITH request AS MATERIALIZED (
+      SELECT principal_id, key, regexp_replace(action, '^[(]header[)] ', '') AS action,
+        request_sha256, created_at, expires_at
+      FROM %1$s
+      WHERE state = 'completed' AND response_status = 102
+    ), step AS MATERIALIZED (
+      SELECT principal_id, key, action, request_sha256, created_at
+      FROM %1$s
+      WHERE (principal_id, request_sha256) IN (SELECT principal_id, request_sha256 FROM request)
+    ), possible AS MATERIALIZED (
+      SELECT principal_id, request.key AS request_key, name, %2$s.idempotency_key(
+        VARIADIC ARRAY[
+          principal_id::text, %2$s.idempotency_key_in_chain(request.key, -redirects)::text,
+          'step ' || name]) AS key
+      FROM request
+      JOIN (SELECT DISTINCT principal_id, request_sha256, action FROM step) AS named
+        USING (principal_id, request_sha256),
+        substr(named.action, length(request.action) + 2) AS name,
+        generate_series(0, 20) AS redirects
+      WHERE starts_with(named.action, request.action || ' ')
+    ), finished AS (
+      SELECT principal_id, request_key AS key, array_agg(name ORDER BY created_at, name) AS steps
+      FROM possible
+      JOIN step USING (principal_id, key)
+      GROUP BY principal_id, request_key)
+    SELECT principal_id, key, action, $1 - created_at, coalesce(steps, '{}'), expires_at
+    FROM request
+    LEFT JOIN finished USING (principal_id, key)
+    ORDER BY created_at, key$query$, keys, home)
+  USING clock_timestamp();
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unfinished_requests() IS
+'Lists the requests in steps that have finished a step but have no response, the oldest first. '
+'Young ones may still be running. They expire like other keys. Reads the whole table. '
+'Example: SELECT key, age, finished_steps FROM idempotency_unfinished_requests();';
+
+-- idempotency_unfinished_stats runs this function with the privileges of the table's owner. So this
+-- function must not call other functions of pg_idempotency, which the schema's owner could replace.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_count_unfinished(keys regclass, silent_since timestamptz)
+RETURNS TABLE (requests bigint, oldest_age interval, first_expiry timestamptz)
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET jit = off
+AS $$
+BEGIN
+  RETURN QUERY EXECUTE format($query$
+    SELECT count(*), $2 - min(created_at), min(expires_at)
+    FROM %s
+    WHERE state = 'completed' AND response_status = 102 AND created_at <= $1$query$,
+    keys)
+  USING silent_since, clock_timestamp();
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_count_unfinished(regclass, timestamptz) IS
+'Internal: the part of idempotency_unfinished_stats that both installations share.';
 -- Finds a request by its user and key, as given in a support ticket, and says what has become of
 -- it.
 --
@@ -2901,7 +2999,8 @@ BEGIN
 
   IF claim ? 'is_form'
     OR response @> '{"temporary": true}'
-    OR NOT @extschema@.idempotency_is_final_error(status, given, response @> '{"secret": true}')
+    OR NOT @extschema@.idempotency_is_final_error(
+      status, given, response @> '{"secret": true}', response @> '{"final": true}')
     -- After a temporary error, a later retry can succeed.
     OR EXISTS (
       SELECT FROM unnest(sqlstates) AS code
@@ -2974,6 +3073,10 @@ BEGIN
         'response', 'status', 'an integer of three digits');
     END IF;
     status := (response -> 'status')::integer;
+    IF response @> '{"final": true}' AND (status / 100 <> 4 OR status IN (401, 428, 429)) THEN
+      PERFORM @extschema@.idempotency_refuse_member(
+        'response', 'final', 'left out unless the status is a 4xx other than 401, 428 and 429');
+    END IF;
     given := @extschema@.idempotency_given_headers(
       coalesce(nullif(response -> 'headers', 'null'), '{}'));
   END IF;
@@ -3109,6 +3212,7 @@ BEGIN
     "resource_id": "a string",
     "has_effect": "true or false",
     "temporary": "true or false",
+    "final": "true or false",
     "incomplete": "true or false",
     "marked": "true or false",
     "single_commit": "true or false",
@@ -3323,16 +3427,16 @@ COMMENT ON FUNCTION @extschema@.idempotency_succeeds(integer, jsonb) IS
 
 -- Tells whether an error response is stored. An HTML error page is not, so that a person can
 -- correct the form and send it again with the same key. An error with a one-time secret is not
--- stored either.
+-- stored either. is_declared tells whether the operation lists the status among its final errors.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_final_error(
-  status integer, given jsonb, is_secret boolean)
+  status integer, given jsonb, is_secret boolean, is_declared boolean)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
-RETURN status = ANY (@extschema@.idempotency_final_errors())
+RETURN (is_declared OR status = ANY (@extschema@.idempotency_final_errors()))
   AND NOT @extschema@.idempotency_is_page(given)
   AND is_secret IS NOT TRUE;
 
-COMMENT ON FUNCTION @extschema@.idempotency_is_final_error(integer, jsonb, boolean) IS
+COMMENT ON FUNCTION @extschema@.idempotency_is_final_error(integer, jsonb, boolean, boolean) IS
 'Internal: whether a response is an error that is stored.';
 
 -- Tells whether storing only the JSON body is enough to replay a response. The argument "given"
@@ -4232,7 +4336,7 @@ BEGIN
   id := CASE WHEN principal_id IS NOT NULL THEN @extschema@.idempotency_key_of_header(key) END;
   IF id IS NOT NULL
     AND NOT @extschema@.idempotency_succeeds(status, given)
-    AND NOT @extschema@.idempotency_is_final_error(status, given, one_time_secret)
+    AND NOT @extschema@.idempotency_is_final_error(status, given, one_time_secret, false)
   THEN
     RETURN (false, '{}'::json, nullif(body, ''));
   END IF;
@@ -5138,7 +5242,8 @@ DECLARE
   kind text := CASE
     WHEN is_success AND (status >= 300 OR @extschema@.idempotency_is_page(given)) THEN 'page'
     WHEN is_success THEN 'success'
-    WHEN @extschema@.idempotency_is_final_error(status, given, is_secret) THEN 'final_error'
+    WHEN @extschema@.idempotency_is_final_error(
+      status, given, is_secret, response @> '{"final": true}') THEN 'final_error'
     ELSE 'other'
   END;
   can_be_stored boolean := status >= 200
@@ -5397,6 +5502,17 @@ BEGIN ATOMIC
   SELECT counted.*
   FROM @extschema@.idempotency_keys_to_read(true) AS keys,
     @extschema@.idempotency_count_open_cases(
+      keys, @extschema@.idempotency_silent_since()) AS counted;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_unfinished_stats()
+RETURNS TABLE (requests bigint, oldest_age interval, first_expiry timestamptz)
+LANGUAGE sql VOLATILE PARALLEL UNSAFE SECURITY DEFINER
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+  SELECT counted.*
+  FROM @extschema@.idempotency_keys_to_read(true) AS keys,
+    @extschema@.idempotency_count_unfinished(
       keys, @extschema@.idempotency_silent_since()) AS counted;
 END;
 
@@ -8178,6 +8294,11 @@ COMMENT ON FUNCTION @extschema@.idempotency_open_cases() IS
 'expires (null if none does). Reads the whole table, on which its caller needs no privilege. '
 'Example: SELECT cases, oldest_age FROM idempotency_open_cases();';
 
+COMMENT ON FUNCTION @extschema@.idempotency_unfinished_stats() IS
+'Counts the unfinished requests in steps that are older than `takeover_after`, and says how old '
+'the oldest is and when the first expires. Reads the whole table, on which its caller needs no '
+'privilege. Example: SELECT requests, oldest_age FROM idempotency_unfinished_stats();';
+
 COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets(integer) IS
 'Lists the actions whose stored responses seem to hold a secret, with the reasons and never the '
 'secret. It reads ten responses per action among the latest `sample` keys with a body or a token, '
@@ -8581,7 +8702,8 @@ DECLARE
     grant, has_deferrable, install, key, key_of_header, lookup, mark, open, open_cases, release,
     resolve, save_final, schedule_cleanup, setting, stats, stored_secrets, unknown_outcomes,
     version, prolong_cases, release_case, remove_secrets, reopen_case, resolve_case,
-    waiting, begin_result, claim_result, end_result, ending, http_response, next}';
+    unfinished_requests, unfinished_stats, waiting,
+    begin_result, claim_result, end_result, ending, http_response, next}';
   before json := current_setting('idempotency_migrate.before');
   statement text;
   dependents text;

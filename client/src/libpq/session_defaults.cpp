@@ -18,7 +18,8 @@ constexpr std::chrono::milliseconds default_lock_timeout{5000};
 /// @param setting its name, for the error
 ResultHandle run_for_setting(PGconn* connection, const std::string& sql, const PoolOptions& options,
                              const std::string& setting, const std::string& hint) {
-    ResultHandle result = run_command(connection, sql.c_str(), std::chrono::steady_clock::now() + options.acquire_timeout);
+    ResultHandle result =
+        run_command(connection, sql.c_str(), std::chrono::steady_clock::now() + options.acquire_timeout);
     if (PQresultStatus(result.get()) != PGRES_TUPLES_OK) {
         throw Error("08001", "could not set " + setting + ": " + message_of(connection), {}, hint);
     }

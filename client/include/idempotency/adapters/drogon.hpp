@@ -32,6 +32,7 @@ namespace idempotency {
 /// a Problem, the client gets that problem. An exception goes to Drogon's exception handler.
 using DrogonSender = std::function<std::variant<Actor, Problem>(const drogon::HttpRequestPtr&)>;
 
+/// Chooses which requests the adapter protects, and how.
 struct DrogonOptions {
     /// Changes the operation of a request, for example its ttl or atomic. Set keyed to false to leave the request
     /// alone.

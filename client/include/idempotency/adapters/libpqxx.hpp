@@ -96,6 +96,7 @@ private:
     own_commits::Body body_ = own_commits::Body::whole;
 };
 
+/// The options of a Database, for all of its requests.
 struct Options {
     /// Its deadline prevents new attempts, but cancels no statement. Its secret, which encrypts the stored responses,
     /// defaults to the environment variable IDEMPOTENCY_SECRET.
