@@ -88,6 +88,18 @@ TEST_F(OnRefusal, ThatFailsStoresNothing) {
     EXPECT_EQ(keys() + effects(), 0);
 }
 
+TEST_F(OnRefusal, CannotSeparateItsWriteFromTheKey) {
+    for (const std::string end : {"ROLLBACK", "COMMIT"}) {
+        const auto work = [&](Transaction& transaction) {
+            audit(transaction);
+            transaction.execute(end);
+            audit(transaction);
+        };
+        EXPECT_EQ(send(request(new_key()), refusing(422, work)).status, 500);
+        EXPECT_EQ(keys() + effects(), 0);
+    }
+}
+
 TEST_F(OnRefusal, CommitsOnceWhereverTheConnectionIsCut) {
     Proxy proxy(database.conninfo());
     idempotency::Pool cut_off(proxy.conninfo(), 1);

@@ -437,6 +437,7 @@ TEST_F(Unstorable, AnotherRedirectDoesNotDropAHookInSilence) {
 }
 
 TEST_F(Log, NamesEachKindOfRedirectThatWasRolledBack) {
+    operation.redirects = false;
     for (const int status : {300, 302, 307, 307, 308}) {  // the 302 has no Location
         const Response response = send(request(new_key()), [&](const Request&, Context& context) {
             write(context.transaction(), "order");

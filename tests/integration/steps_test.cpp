@@ -58,10 +58,9 @@ protected:
     }
 
     /// Another stage has its own queues, as that of another process has.
-    Response pay_in_other_process(const Request& made) {
-        return idempotency::Stage(pool, options)
-            .handle(
-                operation, [this](const Request&) { return actor; }, made, paying());
+    Response send_to_other_process(const Request& made, const Handler& handler) {
+        const auto authenticate = [this](const Request&) { return actor; };
+        return idempotency::Stage(pool, options).handle(operation, authenticate, made, handler);
     }
 
     /// A handler with one step, which writes an effect, and this response.
@@ -123,7 +122,7 @@ TEST_F(Steps, OfCopiesInSeveralProcessesChargeOnceAndAllGetTheFirstResponse) {
     const std::string key = new_key();
     std::vector<std::future<Response>> copies;
     for (int i = 0; i < 3; ++i) {
-        copies.push_back(std::async(std::launch::async, [&] { return pay_in_other_process(request(key)); }));
+        copies.push_back(std::async(std::launch::async, [&] { return send_to_other_process(request(key), paying()); }));
     }
     int replays = 0;
     std::set<std::string> bodies;
@@ -165,7 +164,7 @@ TEST_F(Steps, GoOnAfterTheConnectionIsCutAnywhere) {
 TEST_F(Steps, RefuseAnotherBodyBeforeTheCharge) {
     const std::string key = new_key();
     const auto expect_refused = [&] {
-        const Response other = send(request(key, "{}"), paying());
+        const Response other = send_to_other_process(request(key, "{}"), paying());
         EXPECT_EQ(other.status, 422);
         EXPECT_EQ(code(other), "idempotency_key_reuse");
         EXPECT_EQ(bank.calls, 1);
@@ -290,7 +289,9 @@ TEST_F(Steps, ThatTheServerRefusedEndTheRequestAlsoIfTheHandlerCatchesEverything
         }
     };
     const std::string key = new_key();
-    bank.while_it_thinks = [&] { EXPECT_EQ(code(send(request(key, "{}"), careless)), "idempotency_key_reuse"); };
+    bank.while_it_thinks = [&] {
+        EXPECT_EQ(code(send_to_other_process(request(key, "{}"), careless)), "idempotency_key_reuse");
+    };
     EXPECT_EQ(send(request(key), careless).status, 201);
 
     database.value("INSERT INTO payments VALUES (gen_random_uuid())");

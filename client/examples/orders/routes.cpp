@@ -32,7 +32,11 @@ Routes::Routes(bool demo)
           {operations::delete_order, handle_delete_order},
           {operations::create_token, handle_create_token},
           {operations::create_note, handle_create_note},
-      } {}
+      } {
+    for (Route& route : routes_) {
+        route.entry.operation.redirects = false;  // the contract of this API rolls back after every 3xx
+    }
+}
 
 const Route* Routes::match(std::string_view method, std::string_view path) const {
     const auto found = std::ranges::find_if(routes_, [&](const Route& route) {

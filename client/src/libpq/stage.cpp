@@ -140,7 +140,7 @@ private:
     void commit() override {
         if (refusal_ && !is_claiming_) {  // idempotency_close has stored the refusal, and has forbidden further writes
             state().end_read_only();
-            run_refusal_work();
+            run_refusal_work(/*holds_key=*/true);
         }
         transaction_.get().commit();
     }
@@ -167,9 +167,9 @@ private:
     // --- Context::on_refusal.
 
     /// The work is guarded as a handler is, because it could end the transaction that holds the key.
-    void run_refusal_work() {
+    void run_refusal_work(bool holds_key) {
         refusal_.value().has_run_work = true;
-        transaction_.enter_handler(exchange_.is_keyed(), context_->hooks());
+        transaction_.enter_handler(holds_key, context_->hooks());
         for (const auto& work : std::vector(context_->refusal_work_)) {  // a copy, in case that the work adds more
             work(transaction_.get());
         }
@@ -187,7 +187,7 @@ private:
     protocol::Respond commit_refusal_work_alone(protocol::Respond refused) {
         try {
             begin();
-            run_refusal_work();
+            run_refusal_work(/*holds_key=*/false);
             transaction_.get().commit();
             end();
             return refused;
