@@ -1,7 +1,8 @@
 // POST /payments charges a card once, and POST /transfers moves money between accounts. It needs these tables:
 //
-//     CREATE TABLE payments (id serial PRIMARY KEY, reference uuid UNIQUE, cents integer CHECK (cents > 0), charge
-//     text); CREATE TABLE accounts (name text PRIMARY KEY, cents integer NOT NULL); CREATE TABLE audit (note text);
+//     CREATE TABLE payments (id serial PRIMARY KEY, reference uuid UNIQUE, cents integer, charge text);
+//     CREATE TABLE accounts (name text PRIMARY KEY, cents integer NOT NULL);
+//     CREATE TABLE audit (note text);
 #include <idempotency/adapters/httplib.hpp>
 
 #include <any>

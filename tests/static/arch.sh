@@ -32,7 +32,7 @@ public_headers_are_self_contained() {
 }
 # Values travel as parameters. These files join SQL from text, but only with numbers, constants and quoted names.
 joins_sql='client/include/idempotency/adapters/detail/libpqxx/(checks|savepoint|session)\.hpp|client/examples/orders/demo_behaviour\.cpp'
-joins_sql+='|client/src/(deferred_checks|installation|log_text|store|libpq/local_state|libpq/logins|libpq/message)\.cpp|client/src/libpq/version_check\.hpp|extension/keys/(cleanup|version_check)\.cpp'
+joins_sql+='|client/src/(deferred_checks|installation|log_text|store|libpq/local_state|libpq/session_defaults|libpq/message)\.cpp|client/src/libpq/version_check\.hpp|extension/keys/(cleanup|version_check)\.cpp'
 sql_word='(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|TRUNCATE|LOCK|CALL|DO|SET|FROM|WHERE|VALUES|RAISE)'
 sql_is_not_joined_from_values() {
   (cd "$1" && find client extension -name '*.cpp' -o -name '*.hpp' | sort |
