@@ -192,6 +192,7 @@ std::string_view without_white_space(std::string_view text) {
 
 // HKDF-SHA256 (RFC 5869) has two parts. The constructor extracts, and derive() expands.
 Secret::Secret(std::string_view text) : root_key_(hmac_sha256(octets_of(salt), text)), label_bytes_(marker) {
+    aes_256_gcm();  // looks the cipher up now, because that would crash once exit() has torn down OpenSSL
     const Key id = derive({"id"});
     label_bytes_.append(id.begin(), id.begin() + (label_size - marker.size()));
     label_ = to_hex(octets_of(label_bytes_));

@@ -1,6 +1,8 @@
 // A job whose main() returns while detached workers serve keyed requests. Run by pool_exit_test.py.
 //
-//     busy_job CONNINFO stage|sealing
+//     busy_job CONNINFO stage|sealing|late_sealing
+//
+// With late_sealing, the first response is sealed only after exit() has torn down OpenSSL.
 #include <unistd.h>
 
 #include <atomic>
@@ -19,9 +21,14 @@ using namespace std::chrono_literals;
 
 constexpr int worker_count = 4;
 
+std::atomic<bool> is_openssl_gone = false;
+
 /// It is older than OpenSSL's exit handler, so the workers go on without OpenSSL while it is being destroyed.
 const struct SlowLog {
-    ~SlowLog() { std::this_thread::sleep_for(100ms); }
+    ~SlowLog() {
+        is_openssl_gone = true;
+        std::this_thread::sleep_for(100ms);
+    }
 } slow_log;
 
 struct Service {
@@ -55,8 +62,9 @@ int main(int count, char** words) {
     // NOLINTNEXTLINE(cppcoreguidelines-owning-memory): the workers use it until the process ends
     static Service& service = *new Service(arguments.at(0));
     for (int started = 0; started < worker_count; ++started) {
-        std::thread([seals = arguments.at(1) == "sealing"] {
+        std::thread([kind = arguments.at(1)] {
             while (true) {
+                const bool seals = kind == "sealing" || (kind == "late_sealing" && is_openssl_gone);
                 if (service.serve(seals).status == 201) {
                     service.served.release();
                 }

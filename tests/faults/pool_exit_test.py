@@ -107,7 +107,7 @@ def test_workers_outlive_a_global_pool(conninfo: str, state: str) -> None:
 
 
 @pytest.mark.parametrize("tls", ["require", "disable"])
-@pytest.mark.parametrize("wrapper", ["stage", "sealing"])
+@pytest.mark.parametrize("wrapper", ["stage", "sealing", "late_sealing"])
 def test_workers_serve_requests_during_a_slow_exit(with_keys: str, wrapper: str, tls: str) -> None:
     command = [str(BUSY_JOB), f"{with_keys} sslmode={tls}", wrapper]
     environment = os.environ | {"GLIBC_TUNABLES": OVERWRITE_FREED_MEMORY}
