@@ -119,21 +119,25 @@ TEST_F(OnRefusal, CommitsOnceWhereverTheConnectionIsCut) {
     EXPECT_THAT(observer.events(), ::testing::Contains("in_doubt"));
 }
 
-TEST_F(OnRefusal, RunsOnceAfterAStepThatWasRepeated) {
+TEST_F(OnRefusal, BelongsAfterAStepAndNotInsideOfIt) {
     operation.in_steps = true;
-    const auto handler = [this](const Request&, Context& context) {
-        context.step("reserve", [&](Transaction& transaction) {
+    const auto registering = [](bool in_step) {
+        return [in_step](const Request&, Context& context) {
+            context.step("reserve", [&](Transaction& transaction) {
+                write(transaction, "reserved");
+                if (in_step) {
+                    context.on_refusal(audit);
+                }
+                return "";
+            });
             context.on_refusal(audit);
-            if (++runs == 1) {
-                transaction.execute("DO $$ BEGIN RAISE serialization_failure; END $$");
-            }
-            write(transaction, "reserved");
-            return "";
-        });
-        return context.problem(422, "card_declined", "A test.");
+            return context.problem(422, "card_declined", "A test.");
+        };
     };
     const std::string key = new_key();
-    const Response first = send(request(key), handler);
-    expect_same_response(first, send(request(key), handler));
+    EXPECT_EQ(send(request(key), registering(true)).status, 500);
+    EXPECT_EQ(logged("Call it after the step"), 1);
+    const Response first = send(request(key), registering(false));
+    expect_same_response(first, send(request(key), registering(false)));
     EXPECT_EQ(notes(), "audit,reserved");
 }

@@ -88,8 +88,12 @@ private:
         driver.is_step_ = true;
         const std::size_t earlier_work = context_->refusal_work_.size();
         return step.result(driver.run(step.start(step.actor()), [&](protocol::Seen&) {
-            context_->refusal_work_.resize(earlier_work);  // forgets what an earlier attempt at this step has added
-            return http::Response{200, {}, code(driver.transaction_.get())};
+            std::string result = code(driver.transaction_.get());
+            if (context_->refusal_work_.size() != earlier_work) {
+                context_->refusal_work_.resize(earlier_work);
+                throw ProgramError("a step has called on_refusal, but a retry skips steps. Call it after the step.");
+            }
+            return http::Response{200, {}, std::move(result)};
         }));
     }
 
