@@ -2302,16 +2302,21 @@ BEGIN
       SELECT principal_id, key, action, request_sha256, created_at
       FROM %1$s
       WHERE (principal_id, request_sha256) IN (SELECT principal_id, request_sha256 FROM request)
+    ), earlier AS MATERIALIZED (
+      SELECT principal_id, key AS request_key, %2$s.idempotency_key_in_chain(key, -redirects) AS key
+      FROM request, generate_series(0, 20) AS redirects
+    ), sent AS MATERIALIZED (
+      SELECT principal_id, request_key AS key, earlier.key AS sent_key
+      FROM earlier
+      JOIN %1$s USING (principal_id, key)
     ), possible AS MATERIALIZED (
-      SELECT principal_id, request.key AS request_key, name, %2$s.idempotency_key(
-        VARIADIC ARRAY[
-          principal_id::text, %2$s.idempotency_key_in_chain(request.key, -redirects)::text,
-          'step ' || name]) AS key
+      SELECT principal_id, key AS request_key, name, %2$s.idempotency_key(
+        VARIADIC ARRAY[principal_id::text, sent_key::text, 'step ' || name]) AS key
       FROM request
+      JOIN sent USING (principal_id, key)
       JOIN (SELECT DISTINCT principal_id, request_sha256, action FROM step) AS named
         USING (principal_id, request_sha256),
-        substr(named.action, length(request.action) + 2) AS name,
-        generate_series(0, 20) AS redirects
+        substr(named.action, length(request.action) + 2) AS name
       WHERE starts_with(named.action, request.action || ' ')
     ), finished AS (
       SELECT principal_id, request_key AS key, array_agg(name ORDER BY created_at, name) AS steps

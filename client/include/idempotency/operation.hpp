@@ -36,8 +36,9 @@ struct Operation {
     /// See run_statement.
     std::string statement = {};
     /// Whether a 301, 302 or 303 with a Location is a success, so that the handler's work commits and a retry is
-    /// redirected too. Stage stores no redirect of a handler that has not written. With false, it rolls back after
-    /// every 3xx. With libpqxx and Drogon, a redirect is always a success.
+    /// redirected too. Stage stores that redirect only if the handler has run a statement that can write or lock rows.
+    /// With false, it rolls back after every 3xx. In steps, and with libpqxx and Drogon, a redirect is always a
+    /// success.
     bool redirects = true;
     /// Whether the handler runs in steps, for slow calls to other services: see Context::step. Each request needs a key
     /// and a principal.
