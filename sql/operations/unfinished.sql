@@ -8,6 +8,8 @@ RETURNS TABLE (
   expires_at timestamptz)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
+SET enable_nestloop = off -- statistics from before an outage expect hardly any such requests
+SET jit = off
 AS $$
 DECLARE
   home regnamespace := coalesce(
