@@ -78,7 +78,7 @@ OLD_EXTENSION = """DROP EXTENSION pg_idempotency;
     UPDATE pg_extension SET extversion = '1.9' WHERE extname = 'pg_idempotency'"""
 POLICIES = example("setup-search-path") + example("row-level-security")
 FORCED = POLICIES + example("force-row-level-security") + ";"
-REPORTS = "open_cases secrets monitor pg_monitor"
+REPORTS = "open_cases unfinished secrets monitor pg_monitor"
 
 DAMAGED_TABLE = f"""{ALTER} SET UNLOGGED, ALTER response_status TYPE int, ALTER state DROP DEFAULT,
       ALTER action DROP NOT NULL, ALTER action SET DEFAULT 'x', ALTER response_body SET NOT NULL,
