@@ -115,7 +115,7 @@ class Reply:
 
     @property
     def stored_fingerprint(self) -> str | None:
-        """That of the key's row, if open has refused the key because it has another secret."""
+        """The fingerprint in the key's row, if another secret made idempotency_open refuse."""
         if self.next != "send" or self.claim is None:
             return None
         fingerprint: str | None = json.loads(self.claim).get("fingerprint")
