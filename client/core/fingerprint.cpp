@@ -2,6 +2,7 @@
 // Called by the extension, the client library and idempotency-fingerprint.
 #include "idempotency/core/fingerprint.hpp"
 
+#include "core/long_numbers.hpp"
 #include "core/sha256.hpp"
 
 namespace idempotency {
@@ -17,7 +18,16 @@ std::optional<Fingerprint> Fingerprinter::compute(std::string_view method, std::
         c = c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c;
     }
     const bool is_raw = body.empty() || body_error_ != CanonicalJsonError::none;
-    return sha256_of({upper_method, "\n", path, "\n", is_raw ? body : canonical_body_});
+    const auto hash_of = [&](std::string_view covered) { return sha256_of({upper_method, "\n", path, "\n", covered}); };
+    const Fingerprint hash = hash_of(is_raw ? body : canonical_body_);
+    const std::optional<std::string> quoted = is_raw ? std::nullopt : long_numbers::quote(body);
+    if (!quoted) {
+        return hash;
+    }
+    if (canonical_json_.write(*quoted, canonical_body_, options) == CanonicalJsonError::cancelled) {
+        return std::nullopt;
+    }
+    return long_numbers::join(hash, hash_of(canonical_body_));
 }
 
 }  // namespace idempotency

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "core/hex.hpp"
+#include "core/long_numbers.hpp"
 #include "core/sha256.hpp"
 
 namespace idempotency {
@@ -113,6 +114,15 @@ private:
     std::size_t text_size_ = 0;  ///< of the result of sorted()
 };
 
+std::optional<std::string> covered_json(std::string_view body, const IgnoredFields& ignored) {
+    thread_local CanonicalJson canonical_json;
+    std::string json;
+    if (canonical_json.write(body, json) != CanonicalJsonError::none) {
+        return std::nullopt;
+    }
+    return ignored.remove_from(std::move(json));
+}
+
 CoveredBody cover_urlencoded(std::string_view body, const IgnoredFields& ignored) {
     FormLines fields("field", ignored);
     while (const std::optional<FormPart> field = take_urlencoded_field(body)) {
@@ -143,9 +153,13 @@ CoveredBody cover_body(std::string_view content_type, std::string_view body, con
         return {};
     }
     // JSON comes first, because curl -d calls it a URL-encoded form.
-    thread_local CanonicalJson canonical_json;
-    if (std::string json; canonical_json.write(body, json) == CanonicalJsonError::none) {
-        return {CoveredBody::Kind::json, ignored.remove_from(std::move(json))};
+    if (std::optional<std::string> json = covered_json(body, ignored)) {
+        const std::optional<std::string> quoted = long_numbers::quote(body);
+        std::optional<std::string> exact = quoted ? covered_json(*quoted, ignored) : std::nullopt;
+        if (exact == json) {
+            exact.reset();  // only ignored fields have long numbers
+        }
+        return {CoveredBody::Kind::json, *std::move(json), std::move(exact)};
     }
     const std::string type = media_type_of(content_type);
     if (type == "application/x-www-form-urlencoded") {
@@ -168,11 +182,11 @@ Fingerprint http_fingerprint(std::string_view method, std::string_view target, c
     }
     const std::string_view path = target.substr(0, target.find('?'));
     const std::string_view query = target.substr(std::min(path.size() + 1, target.size()));
-    const Fingerprint hash = sha256_of({upper_method, "\n", path, "\n", body.text});
-    if (query.empty()) {
-        return hash;
-    }
-    return sha256_of({{reinterpret_cast<const char*>(hash.data()), hash.size()}, query});
+    const auto hash_of = [&](std::string_view covered) {
+        const Fingerprint hash = sha256_of({upper_method, "\n", path, "\n", covered});
+        return query.empty() ? hash : sha256_of({{reinterpret_cast<const char*>(hash.data()), hash.size()}, query});
+    };
+    return body.exact ? long_numbers::join(hash_of(body.text), hash_of(*body.exact)) : hash_of(body.text);
 }
 
 }  // namespace idempotency

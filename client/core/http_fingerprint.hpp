@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -23,6 +24,7 @@ struct CoveredBody {
     };
     Kind kind = Kind::bytes;
     std::string text;
+    std::optional<std::string> exact{};  ///< if JSON has long numbers: the text with all their digits
 };
 
 /// @param content_type the value of the header, empty if there is none

@@ -182,8 +182,7 @@ func rankInUTF16(b byte) int {
 }
 
 func (w *canonicalWriter) writeNumber(text []byte) {
-	const exactDigits = 15 // a float64 holds every integer of this length
-	if len(text) <= exactDigits && !bytes.ContainsAny(text, "-.eE") {
+	if len(text) <= safeDigits && !bytes.ContainsAny(text, "-.eE") {
 		w.out = append(w.out, text...)
 		return
 	}

@@ -41,12 +41,20 @@ func fingerprintsOf(r *http.Request, body *requestBody, limit int64) (fingerprin
 	covered.end()
 	ofBytes := withQuery(hash.Sum(nil), query)
 
-	canonical, depth := canonicalJSON(withoutBoundary(body.memory, delimiter))
+	document := withoutBoundary(body.memory, delimiter)
+	canonical, depth := canonicalJSON(document)
 	if canonical == nil {
 		return fingerprints{Current: ofBytes}, nil
 	}
-	sum := sha256.Sum256(append([]byte(head), canonical...))
-	found := fingerprints{Current: withQuery(sum[:], query)}
+	hashOf := func(canonical []byte) string {
+		sum := sha256.Sum256(append([]byte(head), canonical...))
+		return withQuery(sum[:], query)
+	}
+	found := fingerprints{Current: hashOf(canonical)}
+	if quoted := quoteLongNumbers(document); quoted != nil {
+		exact, _ := canonicalJSON(quoted)
+		found.Current = joinHashes(found.Current, hashOf(exact))
+	}
 	if mayHaveCountedAsBytes(canonical, depth) {
 		found.Older = []string{ofBytes}
 	}

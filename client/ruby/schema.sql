@@ -1725,7 +1725,8 @@ BEGIN
     BEGIN
       ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', wait_timeout, true) END;
       IF has_steps THEN -- a rollback brings that row back
-        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102 AND k.request_sha256 = sha256;
+        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = 102
+        AND @extschema@.idempotency_is_same_request(k.request_sha256::bytea, sha256);
       END IF;
       INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256,
         response_status, response_body, resource_id, created_at, expires_at)
@@ -1783,7 +1784,7 @@ BEGIN
     END IF;
     result.outcome := CASE
       WHEN stored.state <> 'completed' THEN 'in_progress'
-      WHEN stored.request_sha256 = sha256 THEN 'replay'
+      WHEN @extschema@.idempotency_is_same_request(stored.request_sha256::bytea, sha256) THEN 'replay'
       WHEN @extschema@.idempotency_is_comparable(stored.request_sha256::bytea, sha256) THEN 'reuse'
       ELSE 'other_secret'
     END;
@@ -2900,7 +2901,7 @@ BEGIN
   PERFORM FROM @extschema@.idempotency_keys AS k
   WHERE k.principal_id = principal AND k.key = id
   AND k.response_status = 102
-  AND k.request_sha256 = fingerprint
+  AND @extschema@.idempotency_is_same_request(k.request_sha256::bytea, fingerprint)
   -- We want the planner to use the primary key. clock_timestamp() is volatile, so it rules out the
   -- index on expires_at.
   AND k.expires_at > coalesce((given ->> 'at')::timestamptz, clock_timestamp());
@@ -3909,11 +3910,68 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_json(text) IS
 'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint.';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_significant_digits(number text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
+AS $$
+BEGIN
+  RETURN btrim(replace(split_part(translate(number, 'E', 'e'), 'e', 1), '.', ''), '-0');
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_significant_digits(text) IS
+'Internal: the digits of a JSON number, without its exponent and without zeros at either end.';
+
+-- A number is long if it has more than 15 significant digits, and loses some as a double. We cut
+-- the text at the quotes that are not escaped, so every other piece is outside of the strings.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_quote_long_numbers(document text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+SET extra_float_digits = 1
+AS $$
+BEGIN
+  RETURN (
+    SELECT string_agg(
+      CASE WHEN place % 2 = 0 OR piece !~ '[0-9.]{16}' THEN piece ELSE (
+        SELECT string_agg(
+          CASE
+            WHEN length(digits) <= 15 THEN token
+            WHEN digits = @extschema@.idempotency_significant_digits(
+              @extschema@.idempotency_canonical_number(token))
+            THEN token
+            ELSE '"' || digits || '"'
+          END,
+          '' ORDER BY number)
+        FROM string_to_table(
+            regexp_replace(piece, '(-?[0-9][0-9.eE+-]{15,})', E'"\\1"', 'g'), '"')
+          WITH ORDINALITY AS tokens (token, number),
+          LATERAL (
+            SELECT CASE
+              WHEN number % 2 = 0 THEN @extschema@.idempotency_significant_digits(token)
+              ELSE ''
+            END) AS found (digits))
+      END,
+      '"' ORDER BY place)
+    FROM string_to_table(
+        replace(replace(document, E'\\\\', E'\\u005c'), E'\\"', E'\\u0022'), '"')
+      WITH ORDINALITY AS pieces (piece, place));
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_quote_long_numbers(text) IS
+'Internal: replaces each long number of valid JSON with a string of its significant digits.';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea
 LANGUAGE plpgsql IMMUTABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  head bytea;
+  document text;
+  rounded bytea;
+  exact bytea;
 BEGIN
   IF method IS NULL OR path IS NULL THEN
     PERFORM @extschema@.idempotency_require('method', method),
@@ -3928,13 +3986,23 @@ BEGIN
       DETAIL = 'The fingerprint covers the path as the client sent it, up to the question mark.',
       HINT = 'Pass a path such as ''/api/v1/orders''.';
   END IF;
+  head := convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8');
   BEGIN
-    body := convert_to(@extschema@.idempotency_canonical_json(convert_from(body, 'UTF8')), 'UTF8');
+    document := convert_from(body, 'UTF8');
+    rounded := convert_to(@extschema@.idempotency_canonical_json(document), 'UTF8');
   EXCEPTION WHEN data_exception OR feature_not_supported OR statement_too_complex THEN
     NULL; -- a body without a canonical form in this database's encoding is hashed as it is
   END;
-  RETURN sha256(
-    convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));
+  IF rounded IS NOT NULL AND document ~ '(^|[^"0-9.])[0-9.]{16}' THEN
+    exact := convert_to(
+      @extschema@.idempotency_canonical_json(@extschema@.idempotency_quote_long_numbers(document)),
+      'UTF8');
+  END IF;
+  IF exact <> rounded THEN
+    RETURN substr(sha256(head || rounded), 1, 16) || decode('ff494b4e', 'hex')
+      || substr(sha256(head || exact), 21);
+  END IF;
+  RETURN sha256(head || coalesce(rounded, body, ''));
 END
 $$;
 
@@ -4306,7 +4374,9 @@ BEGIN
       CASE
         WHEN NOT @extschema@.idempotency_is_comparable(stored.request_sha256::bytea, request_sha256)
         THEN 'other_secret'
-        WHEN stored.request_sha256 <> request_sha256 THEN 'reuse'
+        WHEN NOT @extschema@.idempotency_is_same_request(
+          stored.request_sha256::bytea, request_sha256)
+        THEN 'reuse'
         ELSE 'replay'
       END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);
@@ -5818,6 +5888,21 @@ RETURN pg_catalog.substr(one, 1, 8) = pg_catalog.substr(other, 1, 8)
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_comparable(bytea, bytea) IS
 'Internal: whether two fingerprints are keyed with the same secret, or are both plain.';
+-- Compares fingerprints. That of a body with long numbers is the first half of the hash in which
+-- they are rounded, a marker, and the end of a hash that has all their digits. Before format 6 such
+-- a request stored the rounded hash, so we accept that hash too. docs/fingerprint.md has the
+-- format, and client/core/long_numbers.cpp has this function for C++.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_same_request(stored bytea, given bytea)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE CALLED ON NULL INPUT PARALLEL SAFE
+RETURN stored = given
+  OR pg_catalog.substr(given, 17, 4) = pg_catalog.decode('ff494b4e', 'hex')
+  AND pg_catalog.substr(stored, 17, 4) <> pg_catalog.decode('ff494b4e', 'hex')
+  AND pg_catalog.substr(stored, 1, 16) = pg_catalog.substr(given, 1, 16);
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_same_request(bytea, bytea) IS
+'Internal: whether a request with the second fingerprint is a retry of one with the first.';
 -- Finds out whether a handler has written anything.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_may_have_written(keys regclass)
@@ -6032,6 +6117,7 @@ AS $$
 DECLARE
   is_draft text := $sql$principal_id = $1 AND key = $2 AND starts_with(action, '(draft) ')$sql$;
   stored bytea;
+  is_same_request boolean;
   taken record;
 BEGIN
   EXECUTE format('SELECT request_sha256 FROM %s WHERE %s', keys, is_draft)
@@ -6039,12 +6125,13 @@ BEGIN
   USING principal, id;
   was_draft := stored IS NOT NULL;
   IF was_draft THEN
-    EXECUTE format('SELECT %s.idempotency_is_comparable($1, $2)',
+    EXECUTE format(
+      'SELECT %1$s.idempotency_is_comparable($1, $2), %1$s.idempotency_is_same_request($1, $2)',
       (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-    INTO was_draft
+    INTO was_draft, is_same_request
     USING stored, fingerprint;
   END IF;
-  IF NOT was_draft OR stored = fingerprint THEN
+  IF NOT was_draft OR is_same_request THEN
     RETURN;
   END IF;
 
@@ -6139,6 +6226,7 @@ DECLARE
   holder record;
   state text;
   is_comparable boolean;
+  is_same_request boolean;
   is_locked boolean;
 BEGIN
   verdict := 'running';
@@ -6156,9 +6244,9 @@ BEGIN
   first_status := holder.response_body ->> 'first_status';
   EXECUTE format($query$
     SELECT %1$s.idempotency_state_of_attempt($1, $2, $3, $4),
-      %1$s.idempotency_is_comparable($5, $6)$query$,
+      %1$s.idempotency_is_comparable($5, $6), %1$s.idempotency_is_same_request($5, $6)$query$,
     (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-  INTO state, is_comparable
+  INTO state, is_comparable, is_same_request
   USING holder.response_status::integer, holder.response_body, holder.created_at,
     clock_timestamp() - make_interval(secs => takeover_seconds),
     holder.request_sha256::bytea, fingerprint;
@@ -6167,7 +6255,7 @@ BEGIN
     verdict := CASE
       WHEN state = 'running' THEN 'running'
       WHEN NOT is_comparable THEN 'other_secret'
-      WHEN holder.request_sha256 <> fingerprint THEN 'reuse'
+      WHEN NOT is_same_request THEN 'reuse'
       WHEN state = 'finished' THEN 'response_not_kept'
       ELSE 'outcome_unknown'
     END;
@@ -6731,7 +6819,7 @@ DECLARE
   most_redirects constant integer := 20; -- as many as a browser follows
   labels constant text := '^([(]header[)] )';
   reached uuid := id;
-  home regnamespace;
+  home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
   redirect record;
   is_comparable boolean;
 BEGIN
@@ -6742,16 +6830,16 @@ BEGIN
         substring(response_body #>> '{headers,Location}' FROM '^(?:[a-z]+://[^/?]*)?([^?]*)[?]')
           AS path_before_query
       FROM %s
-      WHERE principal_id = $1 AND key = $2 AND request_sha256 <> $3
+      WHERE principal_id = $1 AND key = $2
+      AND NOT %s.idempotency_is_same_request(request_sha256::bytea, $3)
       AND (abs(response_status::integer) IN (307, 308)
         OR response_status = 101
           AND response_body ->> 'first_status' IN ('307', '308'))$query$,
-      keys)
+      keys, home)
     INTO redirect
     USING principal, reached, fingerprint, labels;
     EXIT WHEN redirect.action IS NULL;
     -- Under another secret, the request may be a retry of the one that got the redirect.
-    home := (SELECT relnamespace FROM pg_class WHERE oid = keys);
     EXECUTE format('SELECT %s.idempotency_is_comparable($1, $2)', home)
     INTO is_comparable
     USING redirect.fingerprint, fingerprint;

@@ -59,7 +59,8 @@ std::string explanation(const std::string& body, const CoveredBody& covered) {
     const std::string sizes = std::to_string(covered.text.size()) + " bytes of " + std::to_string(body.size());
     switch (covered.kind) {
         case CoveredBody::Kind::json:
-            return "body: its canonical JSON (RFC 8785), " + sizes;
+            return "body: its canonical JSON (RFC 8785), " + sizes +
+                   (covered.exact ? ", and the digits of its long numbers" : "");
         case CoveredBody::Kind::form:
             return "body: the lines of its form, which --canonical prints";
         case CoveredBody::Kind::without_boundary:

@@ -6,6 +6,7 @@
 #include <memory>
 #include <utility>
 
+#include "core/long_numbers.hpp"
 #include "keys/sealed.hpp"
 #include "keys/table_additions.hpp"
 #include "keys/version_check.hpp"
@@ -321,20 +322,22 @@ std::optional<StartedRow> KeyTable::insert(const Request& request) const {
 std::optional<StoredKey> KeyTable::find(const Uuid& principal_id, const Uuid& key, std::optional<Datum> request_sha256,
                                         pg::Sees sees) const {
     static pg::Statement statement(
-        "SELECT state::pg_catalog.text OPERATOR(pg_catalog.=) 'completed',"
-        " $3 IS NULL OR request_sha256::pg_catalog.bytea OPERATOR(pg_catalog.=) $3,"
+        "SELECT state::pg_catalog.text OPERATOR(pg_catalog.=) 'completed', request_sha256::pg_catalog.bytea,"
         " response_status::pg_catalog.int2, response_body::pg_catalog.jsonb, resource_id::pg_catalog.uuid,"
-        " created_at::pg_catalog.timestamptz, expires_at::pg_catalog.timestamptz, request_sha256::pg_catalog.bytea"
+        " created_at::pg_catalog.timestamptz, expires_at::pg_catalog.timestamptz"
         " FROM %s.idempotency_keys"
         " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2");
-    if (search(statement, {principal_id, key, {BYTEAOID, request_sha256}}, sees) == 0) {
+    if (search(statement, {principal_id, key}, sees) == 0) {
         return std::nullopt;
     }
     const std::int16_t status = DatumGetInt16(pg::column(3).value_or(Int16GetDatum(0)));
-    StoredKey found{is_true(1), is_true(2), false, {}, time_in(6), time_in(7)};
+    StoredKey found{is_true(1), true, false, {}, time_in(6), time_in(7)};
     found.is_attempt = !found.completed && (status == STATUS_UNMARKED || status == STATUS_MARKED);
-    if (request_sha256 && !found.same_request) {
-        found.has_other_secret = sealed::label_of(bytes_in(8)) != sealed::label_of(pg::bytes_of(*request_sha256));
+    if (request_sha256) {
+        const std::string_view stored = bytes_in(2);
+        const std::string_view given = pg::bytes_of(*request_sha256);
+        found.same_request = long_numbers::is_same_request(stored, given);
+        found.has_other_secret = sealed::label_of(stored) != sealed::label_of(given);
     }
     if (found.completed) {
         const std::optional<Datum> resource_id = pg::column(5);
@@ -373,10 +376,10 @@ void KeyTable::remove_expired(const Request& request) const {
 
 void KeyTable::remove_in_steps(const Request& request) const {
     static pg::Statement statement(
-        "DELETE FROM %s.idempotency_keys"
+        "DELETE FROM %1$s.idempotency_keys"
         " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
         " AND response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) $3"
-        " AND request_sha256::pg_catalog.bytea OPERATOR(pg_catalog.=) $4");
+        " AND %1$s.idempotency_is_same_request(request_sha256::pg_catalog.bytea, $4)");
     search(statement, {request.principal_id,
                        request.key,
                        {INT2OID, Int16GetDatum(STATUS_IN_STEPS)},

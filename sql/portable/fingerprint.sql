@@ -206,11 +206,68 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_json(text) IS
 'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint.';
 
+CREATE FUNCTION @extschema@.idempotency_significant_digits(number text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
+AS $$
+BEGIN
+  RETURN btrim(replace(split_part(translate(number, 'E', 'e'), 'e', 1), '.', ''), '-0');
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_significant_digits(text) IS
+'Internal: the digits of a JSON number, without its exponent and without zeros at either end.';
+
+-- A number is long if it has more than 15 significant digits, and loses some as a double. We cut
+-- the text at the quotes that are not escaped, so every other piece is outside of the strings.
+CREATE FUNCTION @extschema@.idempotency_quote_long_numbers(document text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+SET extra_float_digits = 1
+AS $$
+BEGIN
+  RETURN (
+    SELECT string_agg(
+      CASE WHEN place % 2 = 0 OR piece !~ '[0-9.]{16}' THEN piece ELSE (
+        SELECT string_agg(
+          CASE
+            WHEN length(digits) <= 15 THEN token
+            WHEN digits = @extschema@.idempotency_significant_digits(
+              @extschema@.idempotency_canonical_number(token))
+            THEN token
+            ELSE '"' || digits || '"'
+          END,
+          '' ORDER BY number)
+        FROM string_to_table(
+            regexp_replace(piece, '(-?[0-9][0-9.eE+-]{15,})', E'"\\1"', 'g'), '"')
+          WITH ORDINALITY AS tokens (token, number),
+          LATERAL (
+            SELECT CASE
+              WHEN number % 2 = 0 THEN @extschema@.idempotency_significant_digits(token)
+              ELSE ''
+            END) AS found (digits))
+      END,
+      '"' ORDER BY place)
+    FROM string_to_table(
+        replace(replace(document, E'\\\\', E'\\u005c'), E'\\"', E'\\u0022'), '"')
+      WITH ORDINALITY AS pieces (piece, place));
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_quote_long_numbers(text) IS
+'Internal: replaces each long number of valid JSON with a string of its significant digits.';
+
 CREATE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea
 LANGUAGE plpgsql IMMUTABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+  head bytea;
+  document text;
+  rounded bytea;
+  exact bytea;
 BEGIN
   IF method IS NULL OR path IS NULL THEN
     PERFORM @extschema@.idempotency_require('method', method),
@@ -225,13 +282,23 @@ BEGIN
       DETAIL = 'The fingerprint covers the path as the client sent it, up to the question mark.',
       HINT = 'Pass a path such as ''/api/v1/orders''.';
   END IF;
+  head := convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8');
   BEGIN
-    body := convert_to(@extschema@.idempotency_canonical_json(convert_from(body, 'UTF8')), 'UTF8');
+    document := convert_from(body, 'UTF8');
+    rounded := convert_to(@extschema@.idempotency_canonical_json(document), 'UTF8');
   EXCEPTION WHEN data_exception OR feature_not_supported OR statement_too_complex THEN
     NULL; -- a body without a canonical form in this database's encoding is hashed as it is
   END;
-  RETURN sha256(
-    convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8') || coalesce(body, ''));
+  IF rounded IS NOT NULL AND document ~ '(^|[^"0-9.])[0-9.]{16}' THEN
+    exact := convert_to(
+      @extschema@.idempotency_canonical_json(@extschema@.idempotency_quote_long_numbers(document)),
+      'UTF8');
+  END IF;
+  IF exact <> rounded THEN
+    RETURN substr(sha256(head || rounded), 1, 16) || decode('ff494b4e', 'hex')
+      || substr(sha256(head || exact), 21);
+  END IF;
+  RETURN sha256(head || coalesce(rounded, body, ''));
 END
 $$;
 

@@ -358,7 +358,9 @@ BEGIN
       CASE
         WHEN NOT @extschema@.idempotency_is_comparable(stored.request_sha256::bytea, request_sha256)
         THEN 'other_secret'
-        WHEN stored.request_sha256 <> request_sha256 THEN 'reuse'
+        WHEN NOT @extschema@.idempotency_is_same_request(
+          stored.request_sha256::bytea, request_sha256)
+        THEN 'reuse'
         ELSE 'replay'
       END,
       stored.response_status, stored.response_body, stored.resource_id, NULL, NULL, NULL);

@@ -177,7 +177,8 @@ BEGIN
     BEGIN
       ignored := CASE WHEN wait_timeout IS NOT NULL THEN set_config('lock_timeout', wait_timeout, true) END;
       IF has_steps THEN -- a rollback brings that row back
-        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = @STATUS_IN_STEPS@ AND k.request_sha256 = sha256;
+        DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id AND k.response_status = @STATUS_IN_STEPS@
+        AND @extschema@.idempotency_is_same_request(k.request_sha256::bytea, sha256);
       END IF;
       INSERT INTO @extschema@.idempotency_keys (principal_id, key, action, request_sha256,
         response_status, response_body, resource_id, created_at, expires_at)
@@ -235,7 +236,7 @@ BEGIN
     END IF;
     result.outcome := CASE
       WHEN stored.state <> 'completed' THEN 'in_progress'
-      WHEN stored.request_sha256 = sha256 THEN 'replay'
+      WHEN @extschema@.idempotency_is_same_request(stored.request_sha256::bytea, sha256) THEN 'replay'
       WHEN @extschema@.idempotency_is_comparable(stored.request_sha256::bytea, sha256) THEN 'reuse'
       ELSE 'other_secret'
     END;

@@ -75,6 +75,7 @@ AS $$
 DECLARE
   is_draft text := $sql$principal_id = $1 AND key = $2 AND starts_with(action, '(draft) ')$sql$;
   stored bytea;
+  is_same_request boolean;
   taken record;
 BEGIN
   EXECUTE format('SELECT request_sha256 FROM %s WHERE %s', keys, is_draft)
@@ -82,12 +83,13 @@ BEGIN
   USING principal, id;
   was_draft := stored IS NOT NULL;
   IF was_draft THEN
-    EXECUTE format('SELECT %s.idempotency_is_comparable($1, $2)',
+    EXECUTE format(
+      'SELECT %1$s.idempotency_is_comparable($1, $2), %1$s.idempotency_is_same_request($1, $2)',
       (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-    INTO was_draft
+    INTO was_draft, is_same_request
     USING stored, fingerprint;
   END IF;
-  IF NOT was_draft OR stored = fingerprint THEN
+  IF NOT was_draft OR is_same_request THEN
     RETURN;
   END IF;
 

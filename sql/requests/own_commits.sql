@@ -31,6 +31,7 @@ DECLARE
   holder record;
   state text;
   is_comparable boolean;
+  is_same_request boolean;
   is_locked boolean;
 BEGIN
   verdict := 'running';
@@ -48,9 +49,9 @@ BEGIN
   first_status := holder.response_body ->> 'first_status';
   EXECUTE format($query$
     SELECT %1$s.idempotency_state_of_attempt($1, $2, $3, $4),
-      %1$s.idempotency_is_comparable($5, $6)$query$,
+      %1$s.idempotency_is_comparable($5, $6), %1$s.idempotency_is_same_request($5, $6)$query$,
     (SELECT relnamespace::regnamespace FROM pg_class WHERE oid = keys))
-  INTO state, is_comparable
+  INTO state, is_comparable, is_same_request
   USING holder.response_status::integer, holder.response_body, holder.created_at,
     clock_timestamp() - make_interval(secs => takeover_seconds),
     holder.request_sha256::bytea, fingerprint;
@@ -59,7 +60,7 @@ BEGIN
     verdict := CASE
       WHEN state = 'running' THEN 'running'
       WHEN NOT is_comparable THEN 'other_secret'
-      WHEN holder.request_sha256 <> fingerprint THEN 'reuse'
+      WHEN NOT is_same_request THEN 'reuse'
       WHEN state = 'finished' THEN 'response_not_kept'
       ELSE 'outcome_unknown'
     END;

@@ -30,7 +30,7 @@ DECLARE
   most_redirects constant integer := 20; -- as many as a browser follows
   labels constant text := '^([(]header[)] )';
   reached uuid := id;
-  home regnamespace;
+  home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
   redirect record;
   is_comparable boolean;
 BEGIN
@@ -41,16 +41,16 @@ BEGIN
         substring(response_body #>> '{headers,Location}' FROM '^(?:[a-z]+://[^/?]*)?([^?]*)[?]')
           AS path_before_query
       FROM %s
-      WHERE principal_id = $1 AND key = $2 AND request_sha256 <> $3
+      WHERE principal_id = $1 AND key = $2
+      AND NOT %s.idempotency_is_same_request(request_sha256::bytea, $3)
       AND (abs(response_status::integer) IN (307, 308)
         OR response_status = @STATUS_MARKED@
           AND response_body ->> 'first_status' IN ('307', '308'))$query$,
-      keys)
+      keys, home)
     INTO redirect
     USING principal, reached, fingerprint, labels;
     EXIT WHEN redirect.action IS NULL;
     -- Under another secret, the request may be a retry of the one that got the redirect.
-    home := (SELECT relnamespace FROM pg_class WHERE oid = keys);
     EXECUTE format('SELECT %s.idempotency_is_comparable($1, $2)', home)
     INTO is_comparable
     USING redirect.fingerprint, fingerprint;

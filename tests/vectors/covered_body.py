@@ -140,13 +140,16 @@ def form_lines(parts: list[Part], ignore: tuple[str, ...]) -> bytes:
     return lines_of(b"field", fields, pointers) + lines_of(b"file", files, pointers)
 
 
-def covered_body(request: Request) -> bytes:
+def covered_body(request: Request, is_exact: bool = False) -> bytes:
     body = request.body
     try:
-        value = strict_json.read(strict_json.canonical(body))
+        strict_json.canonical(body)
     except strict_json.Refused:
         pass
     else:
+        value = strict_json.read(body)
+        if is_exact:
+            value = strict_json.with_long_numbers_quoted(value)
         for pointer in request.ignore:
             remove(value, steps_of(pointer))
         return str(strict_json.write(value)).encode()
@@ -162,13 +165,17 @@ def covered_body(request: Request) -> bytes:
     return form_lines(parts, request.ignore)
 
 
-def vector_of(name: str, request: Request) -> dict[str, Any]:
-    """The request with its covered body and its fingerprint, as requests.json has it."""
+def hash_of(request: Request, covered: bytes) -> str:
     path, _, query = request.target.partition("?")
-    covered = covered_body(request)
     digest = hashlib.sha256(f"{request.method.upper()}\n{path}\n".encode() + covered)
     if query:
         digest = hashlib.sha256(digest.digest() + query.encode())
+    return digest.hexdigest()
+
+
+def vector_of(name: str, request: Request) -> dict[str, Any]:
+    """The request with its covered body and its fingerprint, as requests.json has it."""
+    covered, exact = covered_body(request), covered_body(request, is_exact=True)
     return {
         "name": name,
         "method": request.method,
@@ -177,5 +184,5 @@ def vector_of(name: str, request: Request) -> dict[str, Any]:
         "ignore": request.ignore,
         "body": request.body.hex(),
         "covered": covered.hex(),
-        "sha256": digest.hexdigest(),
+        "sha256": strict_json.joined(hash_of(request, covered), hash_of(request, exact)),
     }

@@ -62,6 +62,15 @@ BODIES = [
     ("a digit far behind decides", "36028797018964100." + "0" * 900 + "1"),
     ("1e400", "1e400"), ("-1e400", "[-1e400]"), ("400 digits", "9" * 400), ("digits and exponent cancel out", "1" + "0" * 400 + "e-400"),
     ("money", '{"amount":19.90,"rounding":0.005}'),
+    # Long numbers.
+    ("payee of 19 digits", '{"to":1790000000000000001,"amount":5}'), ("the next payee", '{"to":1790000000000000002,"amount":5}'),
+    ("that payee in another notation", '{ "amount": 5.0, "to": 0.17900000000000000020E+19 }'),
+    ("that payee as a string", '{"to":"1790000000000000002","amount":5}'), ("payee that a double holds", '{"to":1790000000000000000,"amount":5}'),
+    ("two long numbers", "[-1790000000000000001,1790000000000000002]"), ("two long numbers, swapped", "[-1790000000000000002,1790000000000000001]"),
+    ("18 decimals", "1.000000000000000001"), ("a point among 16 digits", "90071992.54740993e8"), ("many zeros are not long", "1.50000000000000000000"),
+    ("long exponents", "[1e0000000000000000001,1e-12345678901234567891,1E+0000000000000000001]"),
+    ("digits in strings", '["a 1790000000000000001","\\" 1790000000000000001 ",{"\\u00001790000000000000001 1.2.3.4.5.6.7.8.9":true}]'),
+    ("long number after escapes", '["\\\\",1790000000000000001,"\\\\\\"\u00e9 1790000000000000003",1790000000000000002]'),
     # Strings.
     ("short escapes", '"\\b\\t\\n\\f\\r\\"\\\\\\/"'), ("short escapes spelt as \\u", '"\\u0008\\u0009\\u000a\\u000C\\u000d\\u0022\\u005C\\u002F"'),
     ("control characters", '"\\u0000\\u0001\\u001F\\u007f"'), ("character beyond ASCII", '"caf\u00e9 \u20ac"'),

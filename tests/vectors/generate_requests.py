@@ -182,6 +182,18 @@ GROUPS: list[dict[str, Request]] = [
         "field in place of the file": upload(SKU, field("scan", "one")),
         "no file name*": upload(SKU, file("")),
     },
+    {
+        "long number*": document('{"to":1790000000000000001}'),
+        "long number beside an ignored one*": document(
+            '{"at":1790000000000000002,"to":1790000000000000001}', "/at"
+        ),
+    },
+    {"another long number*": document('{"to":1790000000000000002}')},
+    {"long number and a query*": Request(b'{"to":1790000000000000001}', target="/orders?a=1")},
+    {
+        "short number": document('{"to":179}'),
+        "ignored long number": document('{"at":1790000000000000002,"to":179}', "/at"),
+    },
     {"two files": upload(SCAN, file("b.png", "two"))},
     {"two files in another order": upload(file("b.png", "two"), SCAN)},
     {"field and file of one name": upload(field("scan", "x"), SCAN)},

@@ -119,6 +119,23 @@ def canonical(document):
     return write(read(document)).encode("utf-8")
 
 
+def with_long_numbers_quoted(value):
+    """A value of read(), in which each long number is a string of its significant digits."""
+    if isinstance(value, Members):
+        return Members((name, with_long_numbers_quoted(member)) for name, member in value)
+    if isinstance(value, list):
+        return [with_long_numbers_quoted(item) for item in value]
+    if isinstance(value, Number):
+        digits, rounded = (text.lower().partition("e")[0].replace(".", "").strip("-0") for text in (value, number(value)))
+        return digits if len(digits) > 15 and digits != rounded else value
+    return value
+
+
+def joined(rounded, exact):
+    """The fingerprint, from the hashes of a request before and after with_long_numbers_quoted()."""
+    return rounded if rounded == exact else rounded[:32] + "ff494b4e" + exact[40:]
+
+
 def fingerprint(method, path, body):
     """The fingerprint, the canonical body or None, and the reason why there is none."""
     try:
@@ -127,4 +144,5 @@ def fingerprint(method, path, body):
         canonical_body, reason = None, str(refused)
     covered = body if canonical_body is None else canonical_body
     head = f"{method.upper()}\n{path}\n".encode()
-    return hashlib.sha256(head + covered).hexdigest(), canonical_body, reason
+    exact = write(with_long_numbers_quoted(read(body))).encode("utf-8") if canonical_body else covered
+    return joined(*(hashlib.sha256(head + text).hexdigest() for text in (covered, exact))), canonical_body, reason

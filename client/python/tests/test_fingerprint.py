@@ -13,7 +13,7 @@ import pytest
 from pg_idempotency._fingerprint import bodies
 from pg_idempotency._fingerprint.bodies import Body
 from pg_idempotency._fingerprint.canonical_json import canonical
-from pg_idempotency._fingerprint.fingerprint import Request, covered_body, fingerprint
+from pg_idempotency._fingerprint.fingerprint import CoveredJson, Request, covered_body, fingerprint
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 TOOL = ROOT / os.environ.get("BUILD", "build") / "idempotency-fingerprint"
@@ -52,7 +52,8 @@ def test_vectors_of_queries_forms_uploads_and_ignored_fields(any_pieces):
     for vector in vectors("requests.json"):
         body = bytes.fromhex(vector["body"])
         request = request_of(vector["method"], vector["target"], vector["content_type"], body)
-        covered = b"".join(covered_body(request, vector["ignore"]))
+        found = covered_body(request, vector["ignore"])
+        covered = found.rounded if isinstance(found, CoveredJson) else b"".join(found)
         assert covered.hex() == vector["covered"], vector["name"]
         assert fingerprint(request, vector["ignore"]) == vector["sha256"], vector["name"]
 

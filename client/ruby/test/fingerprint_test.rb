@@ -22,7 +22,7 @@ class FingerprintTest < Minitest::Test
   def test_the_vectors_of_json
     vectors('fingerprint.json').each do |vector|
       covered = covered('application/json', bytes(vector['body']))
-      assert_equal bytes(vector['canonical'] || vector['body']), covered, vector['name']
+      assert_equal bytes(vector['canonical'] || vector['body']), rounded(covered), vector['name']
       assert_equal vector['sha256'], fingerprint(vector['method'], vector['path'], covered)
     end
   end
@@ -31,7 +31,7 @@ class FingerprintTest < Minitest::Test
     define_method("test_the_vectors_of_requests_from_a_#{stream.name[/\w+\z/].downcase}") do
       vectors('requests.json').each do |vector|
         covered = covered(vector['content_type'], bytes(vector['body']), vector['ignore'], stream)
-        assert_equal bytes(vector['covered']), covered, vector['name']
+        assert_equal bytes(vector['covered']), rounded(covered), vector['name']
         assert_equal vector['sha256'], fingerprint(vector['method'], vector['target'], covered)
       end
     end
@@ -75,6 +75,7 @@ class FingerprintTest < Minitest::Test
 
   def vectors(name) = JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors', name)))
   def bytes(digits) = [digits].pack('H*')
+  def rounded(covered) = covered.is_a?(Internal::LongNumbers::Covered) ? covered.rounded : covered
   def fingerprint(...) = Internal::Fingerprint.of(...)
 
   def covered(type, body, ignore = [], stream = StringIO)

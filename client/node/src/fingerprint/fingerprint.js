@@ -4,10 +4,12 @@
 // docs/fingerprint.md of pg_idempotency defines it.
 const { createHash } = require('node:crypto');
 const { canonicalJson } = require('./canonical.js');
+const { joinHashes, quoteLongNumbers } = require('./long_numbers.js');
 const { boundaryOf, bytesOf, percentDecoded, readForm, splitOnce } = require('./parts.js');
 
 /** @typedef {import('./parts.js').Form} Form */
 /** @typedef {{ method: string, path: string, query?: string }} Target */
+/** @typedef {Buffer & { exact?: string }} Covered if JSON has long numbers, exact has their digits */
 /** @typedef {{ name: string, items: string[] }} Line */
 
 const ALWAYS_IGNORED = [
@@ -114,11 +116,16 @@ function coveredForm(form, ignoredFields) {
 /**
  * @param {Buffer} body
  * @param {string[]} ignoredFields JSON Pointers
- * @returns {Buffer | undefined} nothing if it has no canonical form
+ * @returns {Covered | undefined} nothing if it has no canonical form
  */
 function coveredJson(body, ignoredFields) {
-  const json = canonicalJson(body, ignoredFields.map(stepsOf));
-  return json === undefined ? undefined : Buffer.from(json);
+  const ignored = ignoredFields.map(stepsOf);
+  const json = canonicalJson(body, ignored);
+  if (json === undefined) return undefined;
+  const text = body.toString();
+  const quoted = quoteLongNumbers(text);
+  const exact = quoted === text ? json : canonicalJson(Buffer.from(quoted), ignored);
+  return exact === json ? Buffer.from(json) : Object.assign(Buffer.from(json), { exact });
 }
 
 /**
@@ -149,10 +156,15 @@ function endHash(hash, { query }) {
 }
 
 /**
- * @param {Target & { covered: Buffer }} request
+ * @param {Target & { covered: Covered }} request
  * @returns {string} 64 hexadecimal digits
  */
-const hashOf = (request) => endHash(beginHash(request).update(request.covered), request);
+function hashOf(request) {
+  const { covered } = request;
+  const hash = endHash(beginHash(request).update(covered), request);
+  if (covered.exact === undefined) return hash;
+  return joinHashes(hash, endHash(beginHash(request).update(covered.exact), request));
+}
 
 /** @param {Target & { covered: AsyncIterable<Buffer> }} request */
 async function hashOfStream(request) {
@@ -172,7 +184,7 @@ function targetOf(method, target) {
 }
 
 /**
- * @param {{ method: string, target: string, covered: Buffer }} request
+ * @param {{ method: string, target: string, covered: Covered }} request
  * @returns {string} 64 hexadecimal digits
  */
 const fingerprintOf = ({ method, target, covered }) =>

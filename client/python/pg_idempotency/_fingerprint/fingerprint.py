@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import BinaryIO
 
-from pg_idempotency._fingerprint import bodies, forms
+from pg_idempotency._fingerprint import bodies, forms, long_numbers
 from pg_idempotency._fingerprint.bodies import MULTIPART, URLENCODED, Body, boundary_of
 from pg_idempotency._fingerprint.bodies import media_type_of
 from pg_idempotency._fingerprint.canonical_json import canonical, canonical_rows
@@ -72,6 +72,14 @@ class Request:
     limits: Limits = Limits()
 
 
+@dataclasses.dataclass(frozen=True)
+class CoveredJson:
+    """The covered body of JSON."""
+
+    rounded: bytes
+    exact: bytes  # with all digits of its long numbers
+
+
 def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[str, list[str]]:
     """Returns today's fingerprint, and the others that a stored key of this request can have.
 
@@ -118,14 +126,16 @@ def fingerprint(request: Request, ignored_fields: Sequence[str] = ()) -> str:
     return _digest(request, request.path, covered_body(request, ignored_fields))
 
 
-def covered_body(request: Request, ignored_fields: Sequence[str] = ()) -> Iterable[bytes]:
-    """Returns it in pieces."""
+def covered_body(
+    request: Request, ignored_fields: Sequence[str] = ()
+) -> CoveredJson | Iterable[bytes]:
+    """Returns any other body than JSON in pieces."""
     ignored = [steps_of(pointer) for pointer in ignored_fields]
     if request.body is None:
         return [_lines_of(request.form.parts(), ignored)] if request.form else []
     document = _canonical(request.body, request.limits, ignored)
     if document is not None:
-        return [document]
+        return document
     form = read_form(request.content_type, request.body, request.limits)
     if form is not None:
         return [_lines_of(form, ignored)]
@@ -133,11 +143,20 @@ def covered_body(request: Request, ignored_fields: Sequence[str] = ()) -> Iterab
     return without_boundary(request.body, boundary) if boundary else request.body.pieces()
 
 
-def _canonical(body: Body, limits: Limits, ignored: Sequence[Sequence[str]] = ()) -> bytes | None:
+def _canonical(
+    body: Body, limits: Limits, ignored: Sequence[Sequence[str]] = ()
+) -> CoveredJson | None:
     """Reads a body into memory only if it can be JSON, and is not too long."""
     if body.size > bodies.PARSED_MAX or not MAY_BEGIN_JSON.match(body.read_at(0, bodies.PIECE)):
         return None
-    return canonical(bytes(body), ignored) if may_be_json(body, limits) else None
+    if not may_be_json(body, limits):
+        return None
+    document = bytes(body)
+    rounded = canonical(document, ignored)
+    if rounded is None:
+        return None
+    quoted = long_numbers.quote(document)
+    return CoveredJson(rounded, (quoted and canonical(quoted, ignored)) or rounded)
 
 
 def older_fingerprints(request: Request) -> list[str]:
@@ -149,17 +168,26 @@ def older_fingerprints(request: Request) -> list[str]:
     has_parts = "form" in request.content_type.lower() or boundary_of(request.content_type)
     if not has_parts and path == request.path:
         return []
-    covered: list[Iterable[bytes]] = []
+    covered: list[CoveredJson | Iterable[bytes]] = []
     if request.form:
         parts = forms.parts_of(request.form.texts, request.form.files)
         covered.append([canonical_rows(parts) or parts] if parts else [])
     if request.body is not None:
         document = _canonical(request.body, request.limits)
-        covered.append(request.body.pieces() if document is None else [document])
+        covered.append(document or request.body.pieces())
     return [_digest(request, path, pieces) for pieces in covered]
 
 
-def _digest(request: Request, path: str, covered: Iterable[bytes]) -> str:
+def _digest(request: Request, path: str, covered: CoveredJson | Iterable[bytes]) -> str:
+    if not isinstance(covered, CoveredJson):
+        return _hash(request, path, covered)
+    rounded = _hash(request, path, [covered.rounded])
+    if covered.exact == covered.rounded:
+        return rounded
+    return long_numbers.join(rounded, _hash(request, path, [covered.exact]))
+
+
+def _hash(request: Request, path: str, covered: Iterable[bytes]) -> str:
     digest = hashlib.sha256(_bytes_of(f"{request.method.upper()}\n{path}\n"))
     for piece in covered:
         digest.update(piece)

@@ -90,6 +90,30 @@ def spelling_of_json_does_not_count(t: Trial) -> None:
     expect_replay(t.post(body=b'{"quantity":1.0,"sku":"\\u0041"}'), first)
 
 
+@rule_for_both()
+def other_long_number_gets_422(t: Trial, route: str) -> None:
+    first = t.post(ORDER, route, body=b'{"to": 1790000000000000001}')
+    expect_replay(t.post(ORDER, route, body=b'{"to":1.790000000000000001e18}'), first)
+    expect_reuse(t.post(ORDER, route, body=b'{"to": 1790000000000000002}'))
+    expect_reuse(t.post(ORDER, route, body=b'{"to": 1790000000000000000}'))
+    t.expect_effects("order")
+
+
+@rule_for_both("sealing")
+def sealed_key_with_a_round_number_refuses_a_long_one(t: Trial, route: str) -> None:
+    t.post(ORDER, route, body=b'{"to": 1790000000000000000}')
+    expect_reuse(t.post(ORDER, route, body=b'{"to": 1790000000000000001}'))
+
+
+@rule_for_both()
+def key_of_format_5_with_a_long_number_is_replayed(t: Trial, route: str) -> None:
+    Peer(t, route, None, '{"to":1790000000000000000}').respond(b"[7]")
+    replay = t.post(ORDER, route, body=b'{"to": 1790000000000000001}')
+    expect((replay.is_replay, replay.body), (True, b"[7]"), "replay")
+    expect_reuse(t.post(ORDER, route, body=b'{"to": 1790000000000001001}'))
+    t.expect_effects()
+
+
 @rule("queries")
 def other_query_gets_422(t: Trial) -> None:
     first = t.post(ORDER, "/plain?notify=1")

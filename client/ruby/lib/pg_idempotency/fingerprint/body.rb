@@ -4,6 +4,7 @@ require 'pg_idempotency/fingerprint/canonical_json'
 require 'pg_idempotency/fingerprint/field_search'
 require 'pg_idempotency/fingerprint/form_lines'
 require 'pg_idempotency/fingerprint/input'
+require 'pg_idempotency/fingerprint/long_numbers'
 require 'pg_idempotency/fingerprint/multipart'
 require 'pg_idempotency/fingerprint/run'
 
@@ -41,8 +42,8 @@ class PgIdempotency
       upload? ? upload_values(name, is_too_long) : urlencoded_values(name, is_too_long)
     end
 
-    # Returns what the fingerprint covers, as a string or as chunks. Raises TooLarge. A well-formed
-    # upload is never JSON, so it need not be in memory.
+    # Returns what the fingerprint covers, as a string, as chunks or as a LongNumbers::Covered.
+    # Raises TooLarge. A well-formed upload is never JSON, so it need not be in memory.
     def covered
       is_long = @input.long?
       return FormLines.of(upload_parts, @pointers) if upload? && upload_parts
@@ -67,8 +68,17 @@ class PgIdempotency
     end
 
     def json
-      @json = CanonicalJson.of(@input.bytes, @pointers, @limits) unless defined?(@json)
+      @json = read_json unless defined?(@json)
       @json
+    end
+
+    def read_json
+      rounded = CanonicalJson.of(@input.bytes, @pointers, @limits) or return
+      quoted = LongNumbers.quote(@input.bytes)
+      return rounded if quoted == @input.bytes
+
+      exact = CanonicalJson.new(quoted.force_encoding(Encoding::UTF_8)).document(@pointers).b
+      exact == rounded ? rounded : LongNumbers::Covered.new(rounded, exact)
     end
 
     # Returns nil for a broken upload.

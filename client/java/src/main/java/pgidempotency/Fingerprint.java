@@ -72,9 +72,13 @@ final class Fingerprint extends OutputStream {
     if (json.isEmpty()) {
       return List.of(ofBytes);
     }
-    digest.update(methodAndPath);
-    digest.update(json.get().text().getBytes(UTF_8));
-    String ofJson = endDigest();
+    String ofJson = hashOf(json.get());
+    String sent = shortBody.toString(UTF_8);
+    String quoted = LongNumbers.quote(sent);
+    if (!quoted.equals(sent)) {
+      CanonicalJson exact = CanonicalJson.of(quoted.getBytes(UTF_8)).orElseThrow();
+      ofJson = LongNumbers.join(ofJson, hashOf(exact));
+    }
     return mayHaveCountedAsBytes(json.get()) ? List.of(ofJson, ofBytes) : List.of(ofJson);
   }
 
@@ -85,6 +89,12 @@ final class Fingerprint extends OutputStream {
    */
   private static boolean mayHaveCountedAsBytes(CanonicalJson json) {
     return json.depth() >= TOO_DEEP_FOR_SQL || json.text().chars().anyMatch(letter -> letter > 127);
+  }
+
+  private String hashOf(CanonicalJson json) {
+    digest.update(methodAndPath);
+    digest.update(json.text().getBytes(UTF_8));
+    return endDigest();
   }
 
   private String endDigest() {

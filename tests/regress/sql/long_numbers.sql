@@ -1,0 +1,50 @@
+-- Long numbers tell requests apart, and a key that has stored the rounded hash of one still replays.
+\a \t
+\set principal '''00000000-0000-7000-8000-000000000001'''
+CREATE FUNCTION exact(payee text) RETURNS bytea LANGUAGE sql AS $$
+  SELECT idempotency_fingerprint('POST', '/transfers', '{"to": ' || payee || '}')
+$$;
+CREATE FUNCTION paying(payee text) RETURNS jsonb LANGUAGE sql AS $$
+  SELECT jsonb_build_object('fingerprint', encode(exact(payee), 'hex'))
+$$;
+\set one '''1790000000000000001'''
+\set two '''1790000000000000002'''
+\set far '''1790000000000001001'''
+-- What format 5 has stored for the first two.
+\set rounded '''1790000000000000000'''
+SELECT exact(:rounded) = sha256(E'POST\n/transfers\n{"to":1790000000000000000}');
+-- A new key replays only its own payee.
+SELECT open(1, paying(:one)), close('{"status": 201}', '1');
+SELECT open(1, paying(:one)), open(1, paying(:two)), open(1, paying(:rounded));
+SELECT payee, outcome
+FROM unnest(ARRAY[:one, :two, :rounded]) AS payee,
+  idempotency_begin(:principal, key(1), 'orders.create', exact(payee));
+-- An older key replays through each function.
+SELECT open(2, paying(:rounded)), close('{"status": 201}', '2');
+SELECT open(2, paying(:one)), open(2, paying(:far));
+SELECT payee, outcome
+FROM unnest(ARRAY[:one, :far]) AS payee,
+  idempotency_begin(:principal, key(2), 'orders.create', exact(payee));
+SELECT payee, status
+FROM unnest(ARRAY[:one, :far]) AS payee,
+  idempotency_find_request(:principal, key(2)::text, exact(payee));
+-- Its draft is not replaced by the same request.
+SELECT open(3, paying(:rounded) || '{"existing_handler": true}'),
+  close('{"status": 200, "headers": {"Content-Type": "text/html"}}', 'draft');
+SELECT * FROM idempotency_take_draft('idempotency_keys', :principal, key(3), exact(:one));
+SELECT open(3, paying(:one) || '{"existing_handler": true}');
+-- Its open case is no reuse.
+SELECT attempt(4, 11, paying(:rounded) || '{"mark_first": true}'), end_attempt(11, 500);
+SELECT attempt(4, 12, paying(:one)), attempt(4, 13, paying(:far));
+-- Its retry has not followed its redirect.
+SELECT attempt(5, 14, paying(:rounded) || '{"mark_first": true}'),
+  end_attempt(14, 307, '{"headers": {"Location": "?"}}');
+SELECT idempotency_follow_redirects('idempotency_keys', :principal, key(5), 'orders.new', exact(:one));
+-- Its steps are skipped, and its last transaction runs.
+SELECT open(6, paying(:rounded) || '{"step": "charge"}'), close('{"status": 200}', '"paid"');
+SELECT open(6, paying(:one) || '{"step": "charge"}');
+SELECT open(6, paying(:one) || '{"step": "mail"}'), close('{"status": 200}', '"sent"');
+SELECT open(6, paying(:one)), close('{"status": 201}', '6');
+SELECT open(6, paying(:one)), open(6, paying(:two));
+DROP FUNCTION exact, paying;
+DELETE FROM idempotency_keys;
