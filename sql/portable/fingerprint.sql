@@ -225,6 +225,7 @@ RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 SET extra_float_digits = 1
+SET jit = off -- the planner expects a thousand rows from each level, and would compile in each call
 AS $$
 BEGIN
   RETURN (

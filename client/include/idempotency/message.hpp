@@ -61,6 +61,7 @@ struct Message {
 /// The consumer has already handled this id with another payload, so a retry fails too. The SQLSTATE is 22000.
 class IDEMPOTENCY_EXPORT DifferentPayload : public Error {
 public:
+    /// Its SQLSTATE is 22000.
     DifferentPayload() : Error("22000", "a message with this id had a different payload") {}
 };
 

@@ -13,6 +13,7 @@ namespace idempotency {
 
 /// One thing that happened to a request. It has no key and no value of the request, unless you set StageOptions::log_messages.
 struct Event {
+    /// What has happened.
     enum class Kind {
         started,     ///< the key is new: the handler runs
         replayed,    ///< a retry got the stored response
@@ -29,7 +30,7 @@ struct Event {
     /// The `detail` of `failed` when a key was settled or lost while its handler ran, so its rows need a check.
     static constexpr std::string_view lost_key = "lost_key";
 
-    Kind kind;
+    Kind kind;                                     ///< what has happened
     std::string_view action;                       ///< of the operation
     int status = 0;                                ///< of the response, if there is one
     std::string_view detail = {};                  ///< a reason, for the person who fixes it

@@ -20,7 +20,7 @@ struct IDEMPOTENCY_EXPORT Problem {
         std::string detail;   ///< what is expected
     };
 
-    int status = 500;
+    int status = 500;                                 ///< HTTP status
     std::string code;                                 ///< e.g. "sold_out"
     std::string detail;                               ///< what happened, and what to do
     std::vector<Invalid> errors = {};                 ///< what is wrong with the request, one by one

@@ -139,6 +139,7 @@ public:
 
     /// A context for the next run of the handler.
     [[nodiscard]] BasicContext context() const;
+    /// Who has sent the request.
     [[nodiscard]] const Actor& actor() const noexcept;
     /// Whether a key protects this request, which is known after start(). It is false if the request has no key, the
     /// operation ignores the key, or the sender is anonymous.

@@ -3929,6 +3929,7 @@ RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 SET extra_float_digits = 1
+SET jit = off -- the planner expects a thousand rows from each level, and would compile in each call
 AS $$
 BEGIN
   RETURN (
@@ -8342,8 +8343,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_find_request(
 
 COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea) IS
 'With a `bytea` body: hashes a request for `request_sha256`. The hash covers the method in upper '
-'case, the path as sent without its query, and the body as canonical JSON (RFC 8785). A body '
-'without a canonical form is hashed unchanged. '
+'case, the path as sent without its query, and the body as canonical JSON (RFC 8785), in which a '
+'long number keeps all its digits. A body without a canonical form is hashed unchanged. '
 'Example: SELECT idempotency_fingerprint(''PUT'', ''/logo'', decode(''ffd8'', ''hex''));';
 
 COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, text) IS

@@ -16,6 +16,7 @@ namespace idempotency {
 /// request with http::error::body_limit, send refuse() with a 413 and close the connection.
 class BeastAdapter {
 public:
+    /// Beast's messages, with the whole body in a string.
     using Request = boost::beast::http::request<boost::beast::http::string_body>;
     using Response = boost::beast::http::response<boost::beast::http::string_body>;
 

@@ -142,6 +142,7 @@ struct Options {
 /// gets a 500.
 class Database {
 public:
+    /// Your code for one request. It gets its transactions and connections from this Database.
     using Handler = std::function<http::Response()>;
 
     /// Makes a Database from `borrow`, your function that returns a connection for the calling thread to use. The

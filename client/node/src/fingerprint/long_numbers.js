@@ -5,7 +5,8 @@
 const SAFE_DIGITS = 15;
 const MARKER = 'ff494b4e';
 // It also matches inside a string, but never in an exponent or from the middle of a number.
-const MAY_BE_LONG = /(?<![\d.eE+"-])-?[\d.]{16,}(?:[eE][+-]?\d+)?/g;
+// With {16,}, V8 would run out of stack in a few million digits.
+const MAY_BE_LONG = /(?<![\d.eE+"-])-?[\d.]{16}[\d.]*(?:[eE][+-]?\d+)?/g;
 
 /**
  * Without a sign, a point, an exponent, or zeros at either end.
