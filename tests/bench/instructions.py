@@ -6,7 +6,6 @@ Usage: instructions.py PREFIX-OF-COUNTS REQUESTS PATTERN-OF-WAYS [check|record]
 import hashlib
 import json
 import pathlib
-import platform
 import re
 import sys
 import uuid
@@ -17,6 +16,8 @@ from typing import Any
 
 import psycopg
 
+import records
+from callgrind import total_of
 from workload import REQUEST_BODY, USERS, new_key, orders
 
 Connection = psycopg.Connection[tuple[Any, ...]]
@@ -25,7 +26,6 @@ Figures = dict[str, dict[str, float]]  # by way and installation
 
 RECORD = pathlib.Path(__file__).with_name("instructions.json")
 BASELINE = "plain SQL on our table"
-ALLOWED_GROWTH = 0.05
 INSERT = "INSERT INTO effects (note) VALUES ('bench')"
 HEADERS = {"content-type": "application/json; charset=utf-8"}
 HEADER_ARRAYS = {"Content-Type": ["application/json"]}  # as C++ and Go send them
@@ -287,12 +287,6 @@ def copy_of(installation: str) -> str:
     return name
 
 
-def total_of(dump: str) -> int:
-    """The instructions in a file that callgrind has written."""
-    counts = pathlib.Path(dump).read_text()
-    return int(re.findall(r"^(?:totals|summary): (\d+)", counts, re.MULTILINE)[0])
-
-
 def count(way: Way, database: str, prefix: str, requests: int) -> int:
     """Instructions per request."""
     small = (REQUEST_BODY, orders(1).encode())
@@ -333,53 +327,27 @@ def count_and_print(ways: list[Way], prefix: str, requests: int) -> Figures:
     return counts
 
 
-def ratios_of(counts: Figures) -> Figures:
+def ratios_of(counts: Figures) -> dict[str, float]:
     """Multiples of SQL by hand, which depend less on the build of the server than counts do."""
     baseline = counts[BASELINE]["extension"]
     return {
-        way: {installation: round(value / baseline, 3) for installation, value in own.items()}
+        f"{way} ({installation})": value / baseline
         for way, own in counts.items()
+        for installation, value in own.items()
     }
-
-
-def name_of_server() -> str:
-    """Ratios differ between major versions and between processors, so each has its own record."""
-    with psycopg.connect(dbname="postgres") as connection:
-        return f"PostgreSQL {connection.info.server_version // 10000} on {platform.machine()}"
-
-
-def check(ratios: Figures, recorded: Figures) -> bool:
-    """Prints a line for each ratio, and returns whether all are within their limits."""
-    passed = True
-    for way, own in ratios.items():
-        for installation, ratio in own.items():
-            before = recorded.get(way, {}).get(installation)
-            is_ok = before is not None and ratio <= before * (1 + ALLOWED_GROWTH)
-            change = f"{ratio / before - 1:+.1%}" if before else "not recorded"
-            print(f"{'ok' if is_ok else 'not ok'} {way} ({installation}): {ratio}, {change}")
-            passed = passed and is_ok
-    return passed
 
 
 def main() -> None:
     prefix, requests, pattern = sys.argv[1], int(sys.argv[2]), sys.argv[3]
     task = sys.argv[4] if len(sys.argv) > 4 else None
     ways = [way for way in WAYS if re.search(pattern, way.name) or (task and way.name == BASELINE)]
-    if not task:
-        count_and_print(ways, prefix, requests)
-        return
-
-    server, records = name_of_server(), json.loads(RECORD.read_text())
-    remedy = "run: tests/bench/instructions.sh record"
-    if task == "check" and server not in records:
-        sys.exit(f"{RECORD.name} has no ratios for {server}. Before you change the code, {remedy}")
-    ratios = ratios_of(count_and_print(ways, prefix, requests))
+    counts = count_and_print(ways, prefix, requests)
+    with psycopg.connect(dbname="postgres") as connection:
+        server = records.name_of_server(connection.info.server_version)
     if task == "record":
-        kept = records.get(server, {}) if len(ways) < len(WAYS) else {}
-        records[server] = kept | ratios
-        RECORD.write_text(json.dumps(records, indent=2) + "\n")
-    elif not check(ratios, records[server]):
-        sys.exit(f"If the new cost is intended, {remedy}")
+        records.write(RECORD, server, ratios_of(counts))
+    elif task == "check" and not records.check(RECORD, server, ratios_of(counts)):
+        sys.exit("If the new cost is intended, run: tests/bench/instructions.sh record")
 
 
 if __name__ == "__main__":

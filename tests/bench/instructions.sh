@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # Counts the instructions that the server runs for a request, in each way of instructions.py. Prints a table with thousands per request.
 # Run it by hand: tests/bench/instructions.sh [REQUESTS [PATTERN-OF-WAYS]]. PROFILES=FOLDER keeps the files of callgrind.
-# With REQUESTS services [PATTERN-OF-LIBRARIES], it runs without_key.py, after the build of make bench.
 # With check [PATTERN-OF-WAYS], it fails if a ratio to SQL by hand is over 5 percent above that in
 # instructions.json. With record [PATTERN-OF-WAYS], it writes the ratios there.
 . "$(dirname "$0")/../support/lib.sh"
@@ -38,9 +37,7 @@ until pg_isready --quiet; do
   kill -0 $! || { tail "$cluster/log" && exit 1; }
   sleep 0.2
 done
-if [ "${2:-}" = services ]; then
-  python3 tests/bench/without_key.py "$cluster" "$1" "${3:-.}"
-elif [[ ${1:-} == check || ${1:-} == record ]]; then
+if [[ ${1:-} == check || ${1:-} == record ]]; then
   python3 tests/bench/instructions.py "$cluster/counts" 40 "${2:-.}" "$1" || failed=1
 else
   python3 tests/bench/instructions.py "$cluster/counts" "${1:-100}" "${2:-.}"

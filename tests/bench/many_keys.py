@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """How long idempotency_begin takes with many keys in the table, compared with a tenth of them, and while the cleanup deletes as many expired ones.
 Usage: many_keys.py [KEYS, default ten million]"""
+
 import os
 import pathlib
 import statistics
@@ -15,7 +16,13 @@ import psycopg
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 PRINCIPALS = 10_000
-SERVER = ["autovacuum=off", "checkpoint_timeout=1h", "max_wal_size=64GB", "shared_buffers=2GB", "synchronous_commit=off"]
+SERVER = [
+    "autovacuum=off",
+    "checkpoint_timeout=1h",
+    "max_wal_size=64GB",
+    "shared_buffers=2GB",
+    "synchronous_commit=off",
+]
 # Each key belongs to one of the principals, and was made at another time in the last day.
 FILL = """
   INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, response_status, response_body, created_at, expires_at)
@@ -27,9 +34,14 @@ FILL = """
 def database(conninfo, name, keys, life):
     psycopg.connect(conninfo, autocommit=True).execute(f"CREATE DATABASE {name}")
     conninfo = conninfo.replace("dbname=postgres", f"dbname={name}")
-    subprocess.run([ROOT / "migrations/migrate", "up", conninfo], stdout=subprocess.DEVNULL, check=True)
+    subprocess.run(
+        [ROOT / "migrations/migrate", "up", conninfo], stdout=subprocess.DEVNULL, check=True
+    )
     connection = psycopg.connect(conninfo, autocommit=True)
-    connection.execute("INSERT INTO principals SELECT lpad(to_hex(n), 32, '0')::uuid FROM generate_series(0, %s) AS n", [PRINCIPALS])
+    connection.execute(
+        "INSERT INTO principals SELECT lpad(to_hex(n), 32, '0')::uuid FROM generate_series(0, %s) AS n",
+        [PRINCIPALS],
+    )
     connection.execute("SET session_replication_role = replica")  # the principals are there
     connection.execute(FILL, [PRINCIPALS, life, keys, keys])
     connection.execute("RESET session_replication_role")
@@ -45,7 +57,9 @@ def begin(connection):
     key = uuid.UUID(f"{int(time.time() * 1000):012x}7{uuid.uuid4().hex[13:]}")
     with connection.transaction():
         start = time.perf_counter()
-        connection.execute("SELECT idempotency_begin(%s, %s, 'orders.create', sha256('x'))", [principal, key])
+        connection.execute(
+            "SELECT idempotency_begin(%s, %s, 'orders.create', sha256('x'))", [principal, key]
+        )
         duration = time.perf_counter() - start
         connection.execute("SELECT idempotency_complete(%s, %s, 201)", [principal, key])
     return duration * 1e6
@@ -59,15 +73,33 @@ def main(keys):
     with tempfile.TemporaryDirectory(dir="/var/tmp") as work:
         os.chmod(work, 0o755)
         cluster = f"{ROOT}/tests/support/cluster.sh"
-        conninfo = subprocess.run([cluster, "start", f"{work}/c", *(part for setting in SERVER for part in ("-c", setting))], stdout=subprocess.PIPE,
-                                  text=True, check=True).stdout.strip()
+        conninfo = subprocess.run(
+            [
+                cluster,
+                "start",
+                f"{work}/c",
+                *(part for setting in SERVER for part in ("-c", setting)),
+            ],
+            stdout=subprocess.PIPE,
+            text=True,
+            check=True,
+        ).stdout.strip()
         try:
-            few, many = (database(conninfo, name, count, "2 days") for name, count in (("few", keys // 10), ("many", keys)))
+            few, many = (
+                database(conninfo, name, count, "2 days")
+                for name, count in (("few", keys // 10), ("many", keys))
+            )
             ratios = []
             for _ in range(50):  # by turns
-                durations = [statistics.median(begin(connection) for _ in range(200)) for connection in (few, many)]
+                durations = [
+                    statistics.median(begin(connection) for _ in range(200))
+                    for connection in (few, many)
+                ]
                 ratios.append(durations[1] / durations[0])
-            print(f"begin with {keys} live keys takes {statistics.median(ratios):.2f} times as long as with {keys // 10}", flush=True)
+            print(
+                f"begin with {keys} live keys takes {statistics.median(ratios):.2f} times as long as with {keys // 10}",
+                flush=True,
+            )
 
             expired = database(conninfo, "expired", keys, "-1 day")
             usual = [begin(expired) for _ in range(20_000)]
@@ -79,8 +111,10 @@ def main(keys):
             while cleanup.is_alive():
                 during.append(begin(expired))
             ratio = slowest_percent(during) / slowest_percent(usual)
-            print(f"the cleanup of {keys} keys takes {time.monotonic() - start:.0f} s. The slowest percent of {len(during)} calls takes {ratio:.2f} times as long as usual,"
-                  f" the median {statistics.median(during) / statistics.median(usual):.2f} times")
+            print(
+                f"the cleanup of {keys} keys takes {time.monotonic() - start:.0f} s. The slowest percent of {len(during)} calls takes {ratio:.2f} times as long as usual,"
+                f" the median {statistics.median(during) / statistics.median(usual):.2f} times"
+            )
         finally:
             subprocess.run([cluster, "stop", f"{work}/c"], check=True)
 

@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """A thousand clients retry one request while the first one runs. Prints how long an unrelated lock waits, and when the last client has
-its response, for our functions and for an INSERT ON CONFLICT written by hand. Usage: one_key.py [CLIENTS]"""
+its response, for our functions and for an INSERT ON CONFLICT written by hand. Usage: one_key.py [CLIENTS]
+"""
+
 import asyncio
 import os
 import pathlib
@@ -16,9 +18,14 @@ PRINCIPAL = "01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa"
 ARGUMENTS = f"principal_id => '{PRINCIPAL}', key => '01890a5d-ac96-7b7c-8f89-37c3d0a6c001', "
 # The statement that claims the key, and the one that stores the response.
 WAYS = {
-    "by hand": ("INSERT INTO by_hand VALUES (1, 'in_progress') ON CONFLICT DO NOTHING", "UPDATE by_hand SET state = 'completed'"),
-    "functions": (f"SELECT idempotency_begin({ARGUMENTS} action => 'orders.create', request_sha256 => sha256('x'))",
-                  f"SELECT idempotency_complete({ARGUMENTS} response_status => 201)"),
+    "by hand": (
+        "INSERT INTO by_hand VALUES (1, 'in_progress') ON CONFLICT DO NOTHING",
+        "UPDATE by_hand SET state = 'completed'",
+    ),
+    "functions": (
+        f"SELECT idempotency_begin({ARGUMENTS} action => 'orders.create', request_sha256 => sha256('x'))",
+        f"SELECT idempotency_complete({ARGUMENTS} response_status => 201)",
+    ),
 }
 
 
@@ -52,7 +59,10 @@ async def measure(conninfo, clients, way):
     last = max(await asyncio.gather(*retries))
     for connection in [watching, first, *connections]:
         await connection.close()
-    print(f"{way}: an unrelated lock waits {longest * 1000:.0f} ms at most, the last response comes {last - committed:.2f} s after the commit", flush=True)
+    print(
+        f"{way}: an unrelated lock waits {longest * 1000:.0f} ms at most, the last response comes {last - committed:.2f} s after the commit",
+        flush=True,
+    )
 
 
 async def main(clients, rounds):
@@ -60,9 +70,13 @@ async def main(clients, rounds):
         os.chmod(work, 0o755)
         cluster = f"{ROOT}/tests/support/cluster.sh"
         options = ["-c", f"max_connections={clients + 20}", "-c", "lock_timeout=2min"]
-        conninfo = subprocess.run([cluster, "start", f"{work}/c", *options], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+        conninfo = subprocess.run(
+            [cluster, "start", f"{work}/c", *options], stdout=subprocess.PIPE, text=True, check=True
+        ).stdout.strip()
         try:
-            subprocess.run([ROOT / "migrations/migrate", "up", conninfo], stdout=subprocess.DEVNULL, check=True)
+            subprocess.run(
+                [ROOT / "migrations/migrate", "up", conninfo], stdout=subprocess.DEVNULL, check=True
+            )
             with psycopg.connect(conninfo) as connection:
                 connection.execute(f"INSERT INTO principals VALUES ('{PRINCIPAL}')")
                 connection.execute("CREATE TABLE by_hand (key integer PRIMARY KEY, state text)")

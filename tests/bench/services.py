@@ -35,18 +35,19 @@ from proxy import Proxy  # noqa: E402
 
 APPS = ROOT / "tests/bench/apps"
 BUILD = ROOT / os.environ.get("BUILD", "build")
+OPTIMIZED_BUILD = BUILD / "optimized"  # the tests compile C++ without optimization
 GO_SERVICE = BUILD / "tests/bench_service_go"
 NO_KEY = "no key"
 
 
-def command_of(library: str, connections: int, python: str) -> list[str]:
+def command_of(library: str, connections: int, python: str, programs: Path) -> list[str]:
     gunicorn = [python, "-m", "gunicorn", "--bind=127.0.0.1:0", "--keep-alive=120"]
     gunicorn.append("--no-control-socket")
     django = [*gunicorn, "--worker-class=gthread", f"--threads={connections}", "bench_django"]
     express = ["node", f"{APPS}/express.cjs"]
     return {
-        "libpq": [f"{BUILD}/tests/bench_service", "libpq"],
-        "libpqxx": [f"{BUILD}/tests/bench_service", "libpqxx"],
+        "libpq": [f"{programs}/tests/bench_service", "libpq"],
+        "libpqxx": [f"{programs}/tests/bench_service", "libpqxx"],
         "Go": [str(GO_SERVICE)],
         "Express": express,
         "postgres.js": express,
@@ -70,6 +71,15 @@ def go(*arguments: str | Path) -> str:
 
 def build_go_service() -> None:
     go("build", "-o", GO_SERVICE, APPS / "service.go")
+
+
+def build_service(library: str) -> None:
+    """Compiles it, if its language needs that. Those in C++ go into OPTIMIZED_BUILD."""
+    if library == "Go":
+        build_go_service()
+    elif library in ("libpq", "libpqxx"):
+        options = [f"BUILD={OPTIMIZED_BUILD}", "BUILD_TYPE=", "TESTS=ON", "TARGET=bench_service"]
+        output_of("make", "library", *options)
 
 
 @functools.cache
@@ -138,10 +148,12 @@ def running_service(
     python: str = "python3",
     variables: dict[str, str] | None = None,
     wrapper: Sequence[str] = (),
+    programs: Path = BUILD,
 ) -> Iterator[Service]:
     """It does not wait for the service, so that several can start at once.
 
-    The wrapper is a command that runs the service, such as valgrind.
+    The wrapper is a command that runs the service, such as valgrind. The services in C++ come
+    from the build folder programs.
     """
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -171,7 +183,7 @@ def running_service(
         }
         log = folder / "log"
         with log.open("w") as output:
-            command = [*wrapper, *command_of(library, connections, python)]
+            command = [*wrapper, *command_of(library, connections, python, programs)]
             process = subprocess.Popen(
                 command, cwd=folder, env=environment, stdout=output, stderr=output
             )

@@ -105,6 +105,17 @@ OWN_COMMITS = [replace(one, way=OWN) for one in (EXPRESS, DJANGO, LIBPQXX)]
 WITHOUT_KEY = [replace(one, keys="none") for one in (*OWN_COMMITS, STAGE, GO_MARKS_FIRST)]
 # The true factor of these variants is 1, so their row shows the error of the method.
 COPIES_OF_BASELINES = [replace(one.baseline(), is_copy=True) for one in WITHOUT_KEY]
+# What libraries.py counts: each library in its default mode.
+COUNTED = {
+    "`Stage`": STAGE,
+    "`AtMostOnce`": MARKS_FIRST,
+    "libpqxx": replace(LIBPQXX, way=OWN),
+    "Go": GO_MARKS_FIRST,
+    "Express": replace(EXPRESS, way=OWN),
+    "Django": replace(DJANGO, way=OWN),
+    "FastAPI": replace(FASTAPI, way=OWN),
+    "Rails": replace(RAILS, way=OWN),
+}
 ONCE = "writes exactly once"
 AT_MOST_ONCE = "never repeats a write, but may not finish"
 REFUSED = "is refused"

@@ -124,6 +124,4 @@ HANDLERS = [
     Handler("typical", TYPICAL, orders(2_000)),
     Handler("smallest", SMALLEST, orders(100)),
     Handler("large_response", TYPICAL, orders(20_000)),
-    # Under instructions.sh, this function makes callgrind write the count of the session.
-    Handler("dump_count", ["SELECT pg_conf_load_time(), $1::text"], orders(100)),
 ]
