@@ -1620,7 +1620,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_time_in(uuid) IS
 -- a time when the table was small would scan it. JIT is off because a scan in a trigger of the owner then looks expensive.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim(
   principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean,
-  dated_key uuid, attempt uuid DEFAULT NULL)
+  dated_key uuid, attempt uuid DEFAULT NULL, marks_first boolean DEFAULT false)
 RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
 DECLARE
   result @extschema@.idempotency_claim_result;
@@ -1719,6 +1719,11 @@ BEGIN
     times := jsonb_strip_nulls(jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until,
       'takeover_seconds', takeover_seconds, 'case_expires', case_ttl > '0'));
     status := 100;
+    IF marks_first THEN
+      status := 101;
+      -- A marked key stays until it gets a response or is settled, unless its claim has a limit.
+      keep_until := CASE WHEN case_ttl IS NULL THEN 'infinity' ELSE keep_until END;
+    END IF;
   END IF;
 
   FOR tries IN 1..1000 LOOP
@@ -1803,7 +1808,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_claim(
-  uuid, uuid, text, bytea, interval, timestamptz, boolean, uuid, uuid) IS
+  uuid, uuid, text, bytea, interval, timestamptz, boolean, uuid, uuid, boolean) IS
 'Internal: claims a key, or says why the request cannot have it.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_require_answer(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$
@@ -2915,7 +2920,7 @@ BEGIN
   IF claim.outcome = 'reuse' AND given ?| '{is_form,existing_handler}' THEN
     claim := (@extschema@.idempotency_claim_over_draft(
       principal, id, given ->> 'action', fingerprint, (given ->> 'ttl')::interval,
-      NULL::uuid)).claim;
+      NULL::uuid, false)).claim;
   END IF;
   IF claim.outcome = 'started' THEN
     PERFORM @extschema@.idempotency_store(
@@ -4639,6 +4644,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_form_key(jsonb) IS
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_claim_over_draft(
   principal uuid, id uuid, action text, fingerprint bytea, ttl interval, attempt uuid,
+  marks_first boolean,
   OUT claim @extschema@.idempotency_claim_result, OUT replaced_draft text)
 LANGUAGE plpgsql
 AS $$
@@ -4655,14 +4661,14 @@ BEGIN
     -- just replaced the draft with its own response. The claim then gives the second click a
     -- replay.
     claim := @extschema@.idempotency_claim(
-      principal, id, action, fingerprint, ttl, NULL::timestamptz, true, id, attempt);
+      principal, id, action, fingerprint, ttl, NULL::timestamptz, true, id, attempt, marks_first);
     EXIT WHEN claim.outcome <> 'reuse' OR NOT was_draft;
   END LOOP;
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_claim_over_draft(
-  uuid, uuid, text, bytea, interval, uuid) IS
+  uuid, uuid, text, bytea, interval, uuid, boolean) IS
 'Internal: claims the key of a form after the outcome reuse, if its row is a draft.';
 
 -- Refuses a request, and names the stored fingerprint. A library that has its secret opens again.
@@ -4921,12 +4927,14 @@ BEGIN
   END IF;
 
   claim := @extschema@.idempotency_claim(
-    principal, coalesce(step_key, key), action, fingerprint, ttl, at, true, key, attempt);
+    principal, coalesce(step_key, key), action, fingerprint, ttl, at, true, key,
+    attempt, marks_first);
   IF claim.outcome <> 'started' THEN
     FOREACH candidate IN ARRAY coalesce(older, '{}') LOOP
       EXIT WHEN claim.outcome <> 'reuse';
       claim := @extschema@.idempotency_claim(
-        principal, coalesce(step_key, key), action, candidate, ttl, at, true, key, attempt);
+        principal, coalesce(step_key, key), action, candidate, ttl, at, true, key,
+        attempt, marks_first);
     END LOOP;
     IF claim.outcome IN ('reuse', 'in_progress') AND step_key IS NULL THEN
       key_after_redirects := @extschema@.idempotency_follow_redirects(
@@ -4936,7 +4944,7 @@ BEGIN
       key := key_after_redirects;
       FOREACH candidate IN ARRAY fingerprint || older LOOP
         claim := @extschema@.idempotency_claim(
-          principal, key, action, candidate, ttl, at, true, key, attempt);
+          principal, key, action, candidate, ttl, at, true, key, attempt, marks_first);
         EXIT WHEN claim.outcome <> 'reuse';
       END LOOP;
     END IF;
@@ -4949,7 +4957,8 @@ BEGIN
         coalesce(step_key, key), fingerprint, attempt, @extschema@.idempotency_takeover_seconds());
       IF checked.verdict = 'free' THEN
         claim := @extschema@.idempotency_claim(
-          principal, coalesce(step_key, key), action, fingerprint, ttl, at, true, key, attempt);
+          principal, coalesce(step_key, key), action, fingerprint, ttl, at, true, key,
+          attempt, marks_first);
       ELSIF checked.verdict = 'other_secret' THEN
         claim.outcome := 'other_secret';
       ELSIF checked.verdict <> 'running' THEN
@@ -4961,7 +4970,7 @@ BEGIN
       AND step_key IS NULL
     THEN
       over_draft := @extschema@.idempotency_claim_over_draft(
-        principal, key, action, fingerprint, ttl, attempt);
+        principal, key, action, fingerprint, ttl, attempt, marks_first);
       claim := over_draft.claim;
       replaced_draft := over_draft.replaced_draft;
     END IF;
@@ -4981,10 +4990,6 @@ BEGIN
       PERFORM @extschema@.idempotency_keep_redirects(
         '@extschema@.idempotency_keys'::regclass, principal, key);
     END IF;
-  END IF;
-
-  IF marks_first THEN
-    ignored := @extschema@.idempotency_mark(principal, key, attempt, true);
   END IF;
 
   IF attempt IS NULL THEN
@@ -5012,7 +5017,9 @@ BEGIN
   THEN
     opened := opened::jsonb || @extschema@.idempotency_passed_on(
       request, step_key, form_key IS NOT NULL, claim.has_steps, replaced_draft, attempt)
-      || CASE WHEN attempt IS NULL THEN '{}' ELSE jsonb_build_object('action', action) END;
+      || CASE WHEN attempt IS NULL THEN '{}' ELSE
+        jsonb_build_object('action', action, 'expires_at', claim.expires_at)
+      END;
   END IF;
   RETURN ('run', NULL, NULL, NULL, opened::json)::@extschema@.idempotency_next;
 END
@@ -5345,8 +5352,12 @@ BEGIN
   WHERE k.principal_id = principal AND k.key = id
   AND k.resource_id = (claim ->> 'attempt')::uuid AND k.state = 'in_progress'
   FOR UPDATE;
-  verdict := @extschema@.idempotency_end_attempt(
-    keys, claim, response, kind, can_be_stored, has_mark);
+  IF has_mark AND is_success AND can_be_stored THEN
+    verdict := 'store'; -- the usual end, for which the shared rules have nothing to decide
+  ELSE
+    verdict := @extschema@.idempotency_end_attempt(
+      keys, claim, response, kind, can_be_stored, has_mark);
+  END IF;
   IF verdict = 'replaced' THEN
     RETURN @extschema@.idempotency_with_response('watch',
       @extschema@.idempotency_problem('request_in_progress', claim ->> 'correlation_id'));

@@ -56,7 +56,8 @@ struct End {
 
 /// Ends a request whose key this transaction has claimed. A final response is stored. The key's row is deleted
 /// instead after a success that reports a failure, and after an HTML page or a redirect that surely had no effect. If
-/// the response is not final, the key stays in progress, and the caller has to roll back.
+/// the response is not final, the key stays in progress, and the caller has to roll back. End::commits is also
+/// false if the row lacks the mark of StartedRow::marked_by.
 /// @param function the OID of any function of the extension
 [[nodiscard]] End end_request(Oid function, const Uuid& principal_id, const Uuid& key, const HandlerResponse& given);
 

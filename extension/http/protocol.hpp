@@ -40,4 +40,7 @@ struct Next {
 /// @param name the member that the digits come from, for the error message
 [[nodiscard]] Datum fingerprint_of(const Members& members, std::string_view name, std::string_view digits);
 
+/// Reads a string member as a timestamptz.
+[[nodiscard]] std::optional<TimestampTz> time_member(const Members& members, std::string_view name);
+
 }  // namespace idempotency::protocol

@@ -74,12 +74,16 @@ void require_no_retry(const char* schema, const Uuid& principal_id, std::optiona
                     pg::Sees::now);
 }
 
-void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response,
+bool complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response,
               std::optional<Datum> claim) {
-    if (!table.complete(started_row(principal_id, key), principal_id, key, response)) {
+    const StartedRow started = started_row(principal_id, key);  // a copy, because a trigger may start other keys
+    const bool is_stored = table.complete(started, principal_id, key, response);
+    const bool lacks_mark = !is_stored && started.marked_by;
+    if (!is_stored && !lacks_mark) {
         require_no_retry(table.schema(), principal_id, claim);
     }
     started_keys::complete(principal_id, key);
+    return !lacks_mark;
 }
 
 void give_back(const KeyTable& table, const Uuid& principal_id, const Uuid& key) {

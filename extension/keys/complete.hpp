@@ -13,7 +13,8 @@ void check_size(std::size_t bytes);
 /// commit without a stored response if no retry can run.
 /// @param claim the jsonb that idempotency_close was given, which tells what a retry would do
 /// @throws pg::ServerError IK003 if this transaction has no such key in progress
-void complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response,
+/// @return false if nothing was stored because the row lacks the mark of StartedRow::marked_by
+bool complete(const KeyTable& table, const Uuid& principal_id, const Uuid& key, const Response& response,
               std::optional<Datum> claim = std::nullopt);
 
 /// For a key whose row is gone. sql/requests/deleted_principal.sql has the rule.

@@ -18,9 +18,10 @@ namespace idempotency {
 /// attempt.
 struct Attempt {
     Uuid id;
-    TimestampTz keep_until;  ///< when the row of the key expires if no response is ever stored
-    int takeover_seconds;    ///< for how long the attempt counts as running
-    bool case_expires;       ///< whether keep_until also holds if the key becomes an open case
+    TimestampTz keep_until;    ///< when the row of the key expires if no response is ever stored
+    int takeover_seconds;      ///< for how long the attempt counts as running
+    bool case_expires;         ///< whether keep_until also holds if the key becomes an open case
+    bool marks_first = false;  ///< whether the row is inserted with its mark
 };
 
 /// What a request passes in order to claim its key.
@@ -71,6 +72,8 @@ struct StartedRow {
     /// expiry, and gets expires_at only when its response is stored.
     bool is_attempt = false;
     Oid partition = InvalidOid;  ///< only for an attempt: the table or partition that has the row, if known
+    /// Set for an attempt whose row is not locked yet. The row is then completed only if it has this attempt's mark.
+    std::optional<Uuid> marked_by = {};
 
     /// The expiry to store together with the response. If the request has run for longer than its ttl, the ttl counts
     /// again from now, so that a retry still finds the response.

@@ -1,18 +1,16 @@
 // The table idempotency_keys: the statements for one key, and what their errors mean.
 #include "keys/key_table.hpp"
 
-#include <algorithm>
 #include <cstring>
-#include <memory>
-#include <utility>
 
 #include "core/long_numbers.hpp"
+#include "json/json_reader.hpp"
+#include "keys/key_statement.hpp"
 #include "keys/sealed.hpp"
 #include "keys/table_additions.hpp"
 #include "keys/version_check.hpp"
 #include "pg/arguments.hpp"
 #include "pg/local_settings.hpp"
-#include "settings.hpp"
 #include "sqlstates.hpp"
 
 namespace idempotency {
@@ -134,70 +132,20 @@ Oid readable_table(const char* schema) {
     });
 }
 
-/// The times of the keys in one partition, in milliseconds since 1970.
-struct TimeSpan {
-    std::int64_t from;
-    std::int64_t until;  ///< exclusive
-
-    bool operator==(const TimeSpan&) const = default;
-};
-
-/// @return an empty span if idempotency.partition_interval is invalid, which must fail the cleanup, but no request
-TimeSpan present_interval() {
-    try {
-        const std::int64_t length = std::max<std::int64_t>(settings::partition_interval() / 1000, 1);
-        const std::int64_t from = timestamptz_to_time_t(GetCurrentTimestamp()) * 1000 / length * length;
-        return {from, from + length};
-    } catch (const pg::ServerError& error) {
-        if (error.sqlstate() != ERRCODE_INVALID_PARAMETER_VALUE) {
-            throw;
-        }
-        return {};
-    }
-}
-
-/// A statement that finds only the keys of one interval. PostgreSQL plans a statement on a partitioned table anew for
-/// each key, because a plan for all keys would lock all partitions. With the bounds as constants, it keeps a plan.
-struct IntervalStatement {
-    /// @param for_any_key a statement that ends with its WHERE clause
-    IntervalStatement(const std::string& for_any_key, TimeSpan given)
-        : span(given),
-          sql(for_any_key + " AND key OPERATOR(pg_catalog.>=) " + lowest_key_at(span.from) +
-              " AND key OPERATOR(pg_catalog.<) " + lowest_key_at(span.until)) {}
-    ~IntervalStatement() { statement.free_plan(); }
-    IntervalStatement(const IntervalStatement&) = delete;
-    IntervalStatement& operator=(const IntervalStatement&) = delete;
-
-    /// As an SQL literal. A UUIDv7 begins with 48 bits of milliseconds.
-    static const char* lowest_key_at(std::int64_t time) {
-        return pg::call([&] { return psprintf("'%012llx%020d'", static_cast<unsigned long long>(time), 0); });
-    }
-
-    const TimeSpan span;
-    const std::string sql;
-    pg::Statement statement{sql.c_str()};
-};
-
-/// The statement that completes a key of the present interval. The caller shares it, because a trigger may complete
-/// another key after the interval has ended, while the old plan still runs.
-/// @return null if the table has no partitions, or the key is of another time
-std::shared_ptr<IntervalStatement> present_completion(const std::string& sql, const char* schema, const Uuid& key) {
-    if (pg::call([&] { return get_rel_relkind(keys_of(schema)); }) != RELKIND_PARTITIONED_TABLE) {
-        return nullptr;
-    }
-    static auto& kept = *new std::shared_ptr<IntervalStatement>;  // no destructor, which would call SPI during exit()
-    const TimeSpan present = present_interval();
-    if (!kept || kept->span != present) {
-        kept = std::make_shared<IntervalStatement>(sql, present);
-    }
-    return key.unix_milliseconds() >= present.from && key.unix_milliseconds() < present.until ? kept : nullptr;
-}
-
 /// A jsonb column, copied out of SPI's memory.
 std::optional<Datum> body_in(int column) {
     const std::optional<Datum> value = pg::column(column);
     return value ? std::optional(pg::make([&] { return PointerGetDatum(PG_DETOAST_DATUM_COPY(*value)); }))
                  : std::nullopt;
+}
+
+/// The response_body of an attempt's row, as jsonb. sql/requests/own_commits.sql describes its members.
+Datum times_of(const Request& request, const Attempt& attempt) {
+    const std::string json = R"({"keep_until":")" + json_text_of(attempt.keep_until) + R"(","expires_at":")" +
+                             json_text_of(request.expires_at) + R"(","takeover_seconds":)" +
+                             std::to_string(attempt.takeover_seconds) +
+                             (attempt.case_expires ? R"(,"case_expires":true})" : "}");
+    return read_usual_json(json).value().value;
 }
 
 }  // namespace
@@ -235,28 +183,27 @@ std::optional<StartedRow> KeyTable::insert_attempt(const Request& request, const
     static const std::string sql =
         "INSERT INTO %s.idempotency_keys (principal_id, key, action, request_sha256, created_at, expires_at,"
         " resource_id, response_status, response_body)"
-        " VALUES ($1, $2, $3, $4, $5, $6, $7, " SQL_STATUS_UNMARKED
-        ", pg_catalog.jsonb_strip_nulls(pg_catalog.jsonb_build_object("
-        "'keep_until', $6, 'expires_at', $8, 'takeover_seconds', $9, 'case_expires', $10)))"
-        " ON CONFLICT (principal_id, key) DO NOTHING";
+        " VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9) ON CONFLICT (principal_id, key) DO NOTHING";
     static const std::string sql_with_table = sql + " RETURNING tableoid";
     static pg::Statement statement(sql.c_str());
     static pg::Statement statement_with_table(sql_with_table.c_str());
-    const bool may_read = OidIsValid(readable_table(schema_));
-    const std::optional<Datum> case_expires = attempt.case_expires ? std::optional(BoolGetDatum(true)) : std::nullopt;
-    if (search(may_read ? statement_with_table : statement, {request.principal_id,
-                                                             request.key,
-                                                             {TEXTOID, request.action},
-                                                             {BYTEAOID, request.request_sha256},
-                                                             {TIMESTAMPTZOID, TimestampTzGetDatum(request.called_at)},
-                                                             {TIMESTAMPTZOID, TimestampTzGetDatum(attempt.keep_until)},
-                                                             attempt.id,
-                                                             {TIMESTAMPTZOID, TimestampTzGetDatum(request.expires_at)},
-                                                             {INT4OID, Int32GetDatum(attempt.takeover_seconds)},
-                                                             {BOOLOID, case_expires}}) == 0) {
+    // Only a claim without a mark can commit asynchronously, for which async_claim needs its partition.
+    const bool reads_table = !attempt.marks_first && OidIsValid(readable_table(schema_));
+    // A marked key stays until it gets a response or is settled, unless its claim has a limit.
+    const TimestampTz expires_at = attempt.marks_first && !attempt.case_expires ? DT_NOEND : attempt.keep_until;
+    if (search(reads_table ? statement_with_table : statement,
+               {request.principal_id,
+                request.key,
+                {TEXTOID, request.action},
+                {BYTEAOID, request.request_sha256},
+                {TIMESTAMPTZOID, TimestampTzGetDatum(request.called_at)},
+                {TIMESTAMPTZOID, TimestampTzGetDatum(expires_at)},
+                attempt.id,
+                {INT2OID, Int16GetDatum(attempt.marks_first ? STATUS_MARKED : STATUS_UNMARKED)},
+                {JSONBOID, times_of(request, attempt)}}) == 0) {
         return std::nullopt;
     }
-    return StartedRow{.is_attempt = true, .partition = may_read ? DatumGetObjectId(*pg::column(1)) : InvalidOid};
+    return StartedRow{.is_attempt = true, .partition = reads_table ? DatumGetObjectId(*pg::column(1)) : InvalidOid};
 }
 
 std::optional<citus::KeyLock> KeyTable::lock_for_citus(const Request& request) const {
@@ -321,13 +268,13 @@ std::optional<StartedRow> KeyTable::insert(const Request& request) const {
 
 std::optional<StoredKey> KeyTable::find(const Uuid& principal_id, const Uuid& key, std::optional<Datum> request_sha256,
                                         pg::Sees sees) const {
-    static pg::Statement statement(
+    static KeyStatement& statement = KeyStatement::make(
         "SELECT state::pg_catalog.text OPERATOR(pg_catalog.=) 'completed', request_sha256::pg_catalog.bytea,"
         " response_status::pg_catalog.int2, response_body::pg_catalog.jsonb, resource_id::pg_catalog.uuid,"
         " created_at::pg_catalog.timestamptz, expires_at::pg_catalog.timestamptz"
         " FROM %s.idempotency_keys"
         " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2");
-    if (search(statement, {principal_id, key}, sees) == 0) {
+    if (search(*statement.for_key(schema_, key), {principal_id, key}, sees) == 0) {
         return std::nullopt;
     }
     const std::int16_t status = DatumGetInt16(pg::column(3).value_or(Int16GetDatum(0)));
@@ -388,15 +335,15 @@ void KeyTable::remove_in_steps(const Request& request) const {
 
 std::optional<LockedAttempt> KeyTable::lock_attempt(const Uuid& principal_id, const Uuid& key,
                                                     const Uuid& attempt) const {
-    static pg::Statement statement(
+    static KeyStatement& statement = KeyStatement::make(
         "SELECT response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) " SQL_STATUS_MARKED
         ", created_at::pg_catalog.timestamptz,"
         " (response_body::pg_catalog.jsonb OPERATOR(pg_catalog.->>) 'expires_at')::pg_catalog.timestamptz"
         " FROM %s.idempotency_keys"
         " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
-        " AND resource_id OPERATOR(pg_catalog.=) $3 AND state::pg_catalog.text OPERATOR(pg_catalog.=) 'in_progress'"
+        " AND resource_id OPERATOR(pg_catalog.=) $3 AND state::pg_catalog.text OPERATOR(pg_catalog.=) 'in_progress'",
         " FOR UPDATE");
-    if (search(statement, {principal_id, key, attempt}) == 0) {
+    if (search(*statement.for_key(schema_, key), {principal_id, key, attempt}) == 0) {
         return std::nullopt;
     }
     return LockedAttempt{is_true(1), {.called_at = time_in(2), .expires_at = time_in(3), .is_attempt = true}};
@@ -415,7 +362,11 @@ bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, con
     static const std::string sql_by_position =
         update + " AND ctid OPERATOR(pg_catalog.=) $7 AND pg_catalog.uuid_eq(principal_id, $1)" +
         " AND pg_catalog.uuid_eq(key, $2)";
-    static pg::Statement by_key(sql_by_key.c_str());
+    static KeyStatement& by_key = KeyStatement::make(sql_by_key);
+    static KeyStatement& by_mark =
+        KeyStatement::make(sql_by_key +
+                           " AND resource_id OPERATOR(pg_catalog.=) $8"
+                           " AND response_status::pg_catalog.int2 OPERATOR(pg_catalog.=) " SQL_STATUS_MARKED);
     static pg::Statement by_position(sql_by_position.c_str());
 
     const auto completes = [&](pg::Statement& statement) {
@@ -425,7 +376,8 @@ bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, con
                                   {JSONBOID, response.body},
                                   response.resource_id,
                                   {TIMESTAMPTZOID, started.new_end()},
-                                  {TIDOID, PointerGetDatum(&started.position)}}) == 1;
+                                  {TIDOID, PointerGetDatum(&started.position)},
+                                  started.marked_by}) == 1;
     };
     // Under SERIALIZABLE, a search in the index would conflict with the requests of other keys. The row is still where
     // it was inserted, unless this transaction has moved it.
@@ -434,8 +386,11 @@ bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, con
     if (has_position && completes(by_position)) {
         return true;
     }
-    const auto in_partition = OidIsValid(started.table) ? nullptr : present_completion(sql_by_key, schema_, key);
-    return completes(in_partition ? in_partition->statement : by_key);
+    return completes(*(started.marked_by ? by_mark : by_key).for_key(schema_, key));
+}
+
+std::string json_text_of(TimestampTz time) {
+    return pg::call([&] { return JsonEncodeDateTime(nullptr, TimestampTzGetDatum(time), TIMESTAMPTZOID, nullptr); });
 }
 
 const char* schema_of(Oid function) {

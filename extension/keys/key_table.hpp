@@ -17,6 +17,9 @@ namespace idempotency {
 /// @throws pg::ServerError 55000 if the functions in this database are too old for this library
 [[nodiscard]] const char* schema_of(Oid function);
 
+/// A time as to_json() writes it, without the quotes.
+[[nodiscard]] std::string json_text_of(TimestampTz time);
+
 /// A hint to run the installation, with the schema before the name of its function.
 [[nodiscard]] std::string hint_to_install(const char* schema);
 

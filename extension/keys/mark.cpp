@@ -3,6 +3,7 @@
 #include "keys/mark.hpp"
 
 #include "keys/citus.hpp"
+#include "keys/key_statement.hpp"
 #include "pg/as_owner.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
@@ -102,12 +103,12 @@ void set_expiry(const char* schema, const Uuid& principal_id, const Uuid& key, D
 void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, const Uuid& attempt, bool always) {
     // A marked key stays until it gets a response or is settled, unless its claim has a limit. A write after a response
     // that was no failure makes no open case, so nobody would settle that key.
-    static pg::Statement first_mark(
+    static KeyStatement& first_mark = KeyStatement::make(
         "UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_MARKED
         ", expires_at = CASE WHEN response_body ? 'case_expires'"
         " OR response_body @? '$.first_status ? (@ < 500 && @ != 408)' THEN expires_at ELSE 'infinity' END"
         " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
-        " AND state = 'in_progress' AND response_status = " SQL_STATUS_UNMARKED
+        " AND state = 'in_progress' AND response_status = " SQL_STATUS_UNMARKED,
         " RETURNING CASE WHEN response_body ? 'first_status' AND expires_at < 'infinity'"
         " THEN response_body ->> 'keep_until' END");
     static pg::Statement earlier_mark(
@@ -126,7 +127,8 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
     if (always && is_on_workers(table)) {
         lock_on_worker(table, principal_id, key, attempt);
     }
-    if (first_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
+    if (first_mark.for_key(table.schema, key)->execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) ==
+        0) {
         if (earlier_mark.execute(table.schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
             fail_without_key(table.schema, principal_id, key);
         }
@@ -137,22 +139,6 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
 }
 
 }  // namespace
-
-void mark_claimed_key(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
-    // This runs as the role that has just inserted the row. The update of a new row checks its foreign key again, and
-    // as the owner we could not defer that check.
-    static pg::Statement mark_new_row("UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_MARKED
-                                      ", expires_at = CASE WHEN response_body OPERATOR(pg_catalog.?) 'case_expires'"
-                                      " THEN expires_at ELSE 'infinity' END"
-                                      " WHERE principal_id OPERATOR(pg_catalog.=) $1 AND key OPERATOR(pg_catalog.=) $2"
-                                      " AND resource_id OPERATOR(pg_catalog.=) $3");
-    const pg::Spi spi;
-    const pg::LocalSettings settings;
-    avoid_scans(settings);
-    if (mark_new_row.execute(schema, {principal_id, key, attempt}, pg::Sees::now) == 0) {
-        fail_without_key(schema, principal_id, key);
-    }
-}
 
 void unmark_lost_claim(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     static pg::Statement unmark("UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_UNMARKED

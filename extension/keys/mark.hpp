@@ -5,9 +5,6 @@
 
 namespace idempotency {
 
-/// Marks a key that this transaction has claimed.
-void mark_claimed_key(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt);
-
 /// Takes back the mark that an earlier call of idempotency_open has committed for the same attempt. The reply to that
 /// call was lost, so no handler has run, and the attempt can claim the key again.
 void unmark_lost_claim(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt);

@@ -72,7 +72,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_time_in(uuid) IS
 -- a time when the table was small would scan it. JIT is off because a scan in a trigger of the owner then looks expensive.
 CREATE FUNCTION @extschema@.idempotency_claim(
   principal uuid, id uuid, action text, sha256 bytea, ttl interval, at timestamptz, is_http boolean,
-  dated_key uuid, attempt uuid DEFAULT NULL)
+  dated_key uuid, attempt uuid DEFAULT NULL, marks_first boolean DEFAULT false)
 RETURNS @extschema@.idempotency_claim_result LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
 DECLARE
   result @extschema@.idempotency_claim_result;
@@ -171,6 +171,11 @@ BEGIN
     times := jsonb_strip_nulls(jsonb_build_object('expires_at', ends_at, 'keep_until', keep_until,
       'takeover_seconds', takeover_seconds, 'case_expires', case_ttl > '0'));
     status := @STATUS_UNMARKED@;
+    IF marks_first THEN
+      status := @STATUS_MARKED@;
+      -- A marked key stays until it gets a response or is settled, unless its claim has a limit.
+      keep_until := CASE WHEN case_ttl IS NULL THEN 'infinity' ELSE keep_until END;
+    END IF;
   END IF;
 
   FOR tries IN 1..1000 LOOP
@@ -255,7 +260,7 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_claim(
-  uuid, uuid, text, bytea, interval, timestamptz, boolean, uuid, uuid) IS
+  uuid, uuid, text, bytea, interval, timestamptz, boolean, uuid, uuid, boolean) IS
 'Internal: claims a key, or says why the request cannot have it.';
 
 CREATE FUNCTION @extschema@.idempotency_require_answer(outcome text) RETURNS void LANGUAGE plpgsql IMMUTABLE AS $$

@@ -5,6 +5,7 @@ Usage: instructions.py PREFIX-OF-COUNTS REQUESTS PATTERN-OF-WAYS [check|record]
 
 import hashlib
 import json
+import os
 import pathlib
 import re
 import sys
@@ -29,6 +30,7 @@ BASELINE = "plain SQL on our table"
 INSERT = "INSERT INTO effects (note) VALUES ('bench')"
 HEADERS = {"content-type": "application/json; charset=utf-8"}
 HEADER_ARRAYS = {"Content-Type": ["application/json"]}  # as C++ and Go send them
+SEALING = {"existing_handler": True, "sealed": True}
 RAILS_HEADERS = {
     "Content-Type": "application/json; charset=utf-8",
     "Referrer-Policy": "strict-origin-when-cross-origin",
@@ -173,24 +175,30 @@ def with_tenants(connection: Connection, request: Request) -> None:
     by_stage(connection, request)
 
 
+def sealed(request: Request) -> Request:
+    """The server only looks at the marker. A library compresses JSON to about a third."""
+    return replace(request, response=b"\xffIKS" + os.urandom(40 + len(request.response) // 3))
+
+
 def with_own_commits(connection: Connection, request: Request) -> None:
     """A handler that keeps its own commits, as in Node, Python and Rails."""
     attempt = str(uuid.uuid4())
-    (opened,) = round_trip(connection, opening(request, attempt=attempt))
+    (opened,) = round_trip(connection, opening(request, attempt=attempt, **SEALING))
     round_trip(connection, "BEGIN")
     round_trip(connection, INSERT)
     mark = f"SELECT idempotency_mark('{request.principal}', '{request.key}', '{attempt}')"
     before = "SET CONSTRAINTS ALL IMMEDIATE; SAVEPOINT idempotency_mark"
     send_as_text(connection, f"{before}; {mark}; COMMIT")
-    ending = closing(request, opened, headers=HEADERS, marked=True, single_commit=True)
+    ending = closing(sealed(request), opened, headers=HEADERS, marked=True, single_commit=True)
     round_trip(connection, ending)
 
 
 def by_marking_first(connection: Connection, request: Request) -> None:
     """A handler whose statements the library cannot see, as in Go, Java and AtMostOnce."""
-    (opened,) = round_trip(connection, opening(request, attempt=str(uuid.uuid4()), mark_first=True))
+    claiming = opening(request, attempt=str(uuid.uuid4()), mark_first=True, **SEALING)
+    (opened,) = round_trip(connection, claiming)
     without_key(connection, request)
-    round_trip(connection, closing(request, opened, headers=HEADER_ARRAYS, marked=True))
+    round_trip(connection, closing(sealed(request), opened, headers=HEADER_ARRAYS, marked=True))
 
 
 def by_older_functions(connection: Connection, request: Request) -> None:

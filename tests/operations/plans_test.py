@@ -6,7 +6,9 @@ once the application has added something to our tables, because its code may nee
 
 from __future__ import annotations
 
+import json
 import uuid
+from collections.abc import Callable
 
 import psycopg
 import pytest
@@ -103,7 +105,7 @@ def plans_keys_again(session: Session) -> bool:
     return plans_a_write(session, tenants=True)
 
 
-def plans_a_write(session: Session, tenants: bool = False) -> bool:
+def plans_during(session: Session, work: Callable[[], object]) -> str:
     plans: list[str] = []
 
     def note(notice: psycopg.errors.Diagnostic) -> None:
@@ -111,13 +113,40 @@ def plans_a_write(session: Session, tenants: bool = False) -> bool:
 
     session.add_notice_handler(note)
     session.execute("SET debug_print_plan = on; SET client_min_messages = log")
-    if tenants:
-        serve_tenants(session, 2)
-    else:
-        request(session)
+    work()
     session.execute("RESET debug_print_plan; RESET client_min_messages")
     session.remove_notice_handler(note)
-    return any("MODIFYTABLE" in plan for plan in plans)
+    return "".join(plans)
+
+
+def plans_a_write(session: Session, tenants: bool = False) -> bool:
+    work = (lambda: serve_tenants(session, 2)) if tenants else (lambda: request(session))
+    return "MODIFYTABLE" in plans_during(session, work)
+
+
+def attempt_and_retry(session: Session, status: int) -> None:
+    """A request with own commits, and its replay."""
+    key, attempt = str(uuid.uuid7()), str(uuid.uuid4())
+    facts = {"user": PRINCIPAL, "key": key, "attempt": attempt}
+    opening = json.dumps(facts | {"action": "a", "fingerprint": "0" * 64})
+    claim = value(session, f"SELECT claim::text FROM idempotency_open('{opening}')")
+    session.execute(f"SELECT idempotency_mark('{PRINCIPAL}', '{key}', '{attempt}', true)")
+    response = json.dumps({"status": status, "marked": True})
+    assert (
+        value(session, f"SELECT next FROM idempotency_close('{claim}', '{response}')") == "stored"
+    )
+    assert value(session, f"SELECT status FROM idempotency_open('{opening}')") == status
+
+
+def add_later_partitions(session: Session) -> None:
+    """PostgreSQL would keep any plan for only two partitions."""
+    session.execute("CALL idempotency_cleanup()")
+    for months in range(1, 9):
+        bounds = [new_key(session, days * 86_400_000) for days in (30 * months, 31 * months)]
+        session.execute(
+            f"CREATE TABLE later_{months} PARTITION OF idempotency_keys"
+            f" FOR VALUES FROM ('{bounds[0]}') TO ('{bounds[1]}')"
+        )
 
 
 @pytest.fixture
@@ -204,13 +233,7 @@ def test_an_error_in_our_statement_restores_the_callers_path(session: Session) -
 @pytest.mark.parametrize("isolation", ["read committed", "serializable"])
 def test_the_present_partition_keeps_its_plan(partitioned: Session, isolation: str) -> None:
     partitioned.execute(f"SET default_transaction_isolation = '{isolation}'")
-    partitioned.execute("CALL idempotency_cleanup()")
-    for months in range(1, 9):  # PostgreSQL would keep any plan for only two partitions
-        bounds = [new_key(partitioned, days * 86_400_000) for days in (30 * months, 31 * months)]
-        partitioned.execute(
-            f"CREATE TABLE later_{months} PARTITION OF idempotency_keys"
-            f" FOR VALUES FROM ('{bounds[0]}') TO ('{bounds[1]}')"
-        )
+    add_later_partitions(partitioned)
 
     def has_plan() -> bool:
         request(partitioned)
@@ -221,6 +244,17 @@ def test_the_present_partition_keeps_its_plan(partitioned: Session, isolation: s
         request(partitioned)
         locks = "SELECT count(*) FROM pg_locks WHERE relation = 'later_1'::regclass"
         assert value(partitioned, locks) == 0
+
+
+@pytest.mark.parametrize("status", [204, 404])
+def test_own_commits_keep_their_plans_with_partitions(partitioned: Session, status: int) -> None:
+    add_later_partitions(partitioned)
+
+    def has_plans() -> bool:
+        plans = plans_during(partitioned, lambda: attempt_and_retry(partitioned, status))
+        return "idempotency_keys" not in plans
+
+    wait_until(has_plans, "the session keeps its plans")
 
 
 def test_keys_at_the_bounds_of_the_interval_are_completed(partitioned: Session) -> None:

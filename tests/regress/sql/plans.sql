@@ -27,7 +27,7 @@ ROLLBACK;
 DROP TRIGGER refuse_jit ON idempotency_keys;
 DROP FUNCTION refuse_jit;
 
--- Marking a row of the same transaction checks its foreign key again, which may be deferred.
+-- Marking first also works if the foreign key is deferred.
 ALTER TABLE idempotency_keys ALTER CONSTRAINT idempotency_keys_principal_id_fkey DEFERRABLE INITIALLY DEFERRED;
 SELECT attempt(5, 51, '{"mark_first": true}');
 ALTER TABLE idempotency_keys ALTER CONSTRAINT idempotency_keys_principal_id_fkey NOT DEFERRABLE;
