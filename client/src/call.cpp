@@ -137,15 +137,15 @@ std::optional<Problem> Call::find_key() {
         return content_too_large(operation);
     }
     key = header.value_or("");  // idempotency_open refuses an empty key
-    Fingerprints hashes =
-        is_above_limit ? fingerprints_of_bytes(http) : fingerprints_of(http, operation.ignored_fields);
-    if (service->secrets.empty()) {
-        plain_fingerprints_ = std::move(hashes);
+    plain_fingerprints_.current =
+        is_above_limit ? fingerprint_of_bytes(http) : fingerprint_of(http, operation.ignored_fields);
+    may_have_older_ = !is_above_limit;
+    if (!service->secrets.empty()) {
+        sealed_.emplace(service->secrets, operation, owner(), plain_fingerprints_.current);
+        // We cannot wait for a mismatch here, because PostgreSQL would replace a draft from before the ignored fields.
         if (!operation.ignored_fields.empty()) {
-            held_back_ = std::exchange(plain_fingerprints_.older, {});
+            add_older_fingerprints();
         }
-    } else {
-        sealed_.emplace(service->secrets, operation, owner(), std::move(hashes));
     }
     return std::nullopt;
 }
@@ -166,11 +166,27 @@ store::Opening Call::opening() const {
 }
 
 bool Call::revise_fingerprints(const store::Result& opened) {
-    if (!held_back_.empty() && store::is_reuse(opened)) {
-        plain_fingerprints_.older = std::exchange(held_back_, {});
-        return true;
+    if (may_have_older_ && store::is_reuse(opened)) {
+        return add_older_fingerprints();
+    }
+    if (sealed_ && store::fingerprint_of_other_secret(opened)) {
+        add_older_fingerprints();
     }
     return adopt_secret(opened);
+}
+
+/// Computes them at most once. We wait for a mismatch because that saves passes over the body, and because their plain
+/// hashes cover the ignored fields, and so could reveal a card number in PostgreSQL's log.
+/// @return whether it has added any
+bool Call::add_older_fingerprints() {
+    if (!std::exchange(may_have_older_, false)) {
+        return false;
+    }
+    plain_fingerprints_.older = older_fingerprints_of(http, plain_fingerprints_.current);
+    if (sealed_) {
+        sealed_->add_older(plain_fingerprints_.older);
+    }
+    return !plain_fingerprints_.older.empty();
 }
 
 bool Call::adopt_secret(const store::Result& opened) {

@@ -51,7 +51,7 @@ struct Call {
     [[nodiscard]] bool is_sealed() const noexcept { return sealed_.has_value(); }
 
     /// Takes each reply of idempotency_open, and changes the fingerprints in opening() if others may match the key's
-    /// row: those under another of our secrets, plain ones, or the older ones that were held back.
+    /// row: those under another of our secrets, plain ones, or older ones.
     /// @return whether it has done so, so that the exchange has to open again
     [[nodiscard]] bool revise_fingerprints(const store::Result& opened);
 
@@ -122,17 +122,15 @@ struct Call {
 private:
     std::optional<Problem> find_key();
     [[nodiscard]] Problem refuse_key_without_user() const;
+    bool add_older_fingerprints();
     [[nodiscard]] bool adopt_secret(const store::Result& opened);
     [[nodiscard]] std::string owner() const;
     [[nodiscard]] bool has_secret(std::string_view label) const { return sealed_ && sealed_->has_secret(label); }
     void warn_of_unreadable_row(const std::string& explanation) const;
 
-    // A request with a key has one of these two, depending on whether the service has a secret.
     Fingerprints plain_fingerprints_;
-    std::optional<sealing::SealedRequest> sealed_;
-    /// The older plain fingerprints of an operation with ignored fields, which we send only if the current one does not
-    /// match. They cover the ignored fields, so they could reveal a card number in PostgreSQL's log.
-    std::vector<std::string> held_back_;
+    std::optional<sealing::SealedRequest> sealed_;  ///< set for a request with a key, if the service has a secret
+    bool may_have_older_ = false;                   ///< whether we have yet to compute the older fingerprints
     int adoptions_ = 0;  ///< how many replies of idempotency_open in a row have made us change the secret
     std::shared_ptr<const Operation> kept_operation_;
     std::shared_ptr<const http::Request> kept_request_;

@@ -4,6 +4,8 @@
 #define ZLIB_CONST  // makes the input of a stream const
 #include <zlib.h>
 
+#include <algorithm>
+#include <bit>
 #include <memory>
 #include <new>
 #include <stdexcept>
@@ -12,7 +14,6 @@ namespace idempotency {
 namespace {
 
 constexpr int raw_window_bits = -MAX_WBITS;  // the minus asks for a stream without zlib's header and checksum
-constexpr int default_memory_level = 8;
 constexpr uInt inflated_chunk_size = 16 * 1024;
 
 /// Calls deflateEnd or inflateEnd when its scope ends.
@@ -23,6 +24,13 @@ z_stream stream_that_reads(std::string_view input) {
     stream.next_in = reinterpret_cast<const Bytef*>(input.data());
     stream.avail_in = static_cast<uInt>(input.size());
     return stream;
+}
+
+/// zlib clears a table of 2^(level + 8) bytes for each stream, which at its default takes as long as deflating a
+/// typical response. So a short input gets a table that is just large enough.
+int memory_level_for(std::size_t size) {
+    constexpr int default_level = 8;
+    return std::clamp(static_cast<int>(std::bit_width(size)) - 7, 1, default_level);
 }
 
 void require_started(int result) {
@@ -43,8 +51,8 @@ void add_room(z_stream& stream, std::string& output, uInt size) {
 
 std::optional<std::string> deflate_if_shorter(std::string_view bytes) {
     z_stream stream = stream_that_reads(bytes);
-    require_started(
-        deflateInit2(&stream, Z_BEST_SPEED, Z_DEFLATED, raw_window_bits, default_memory_level, Z_DEFAULT_STRATEGY));
+    require_started(deflateInit2(&stream, Z_BEST_SPEED, Z_DEFLATED, raw_window_bits, memory_level_for(bytes.size()),
+                                 Z_DEFAULT_STRATEGY));
     const StreamGuard guard(&stream, deflateEnd);
     std::string deflated;
     add_room(stream, deflated, stream.avail_in - 1);

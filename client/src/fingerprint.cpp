@@ -41,35 +41,30 @@ IgnoredFields checked(const std::vector<std::string>& pointers) {
     }
 }
 
-}  // namespace
-
-Fingerprints fingerprints_of(const http::Request& request, const std::vector<std::string>& ignored_fields) {
-    const auto hash = [&](const CoveredBody& body) {
-        return to_hex(http_fingerprint(request.method, request.target, body));
-    };
-    const std::string_view type = request.headers.get("Content-Type").value_or("");
-    const CoveredBody body = cover_body(type, request.body, checked(ignored_fields));
-    Fingerprints fingerprints{hash(body), {}};
-    const auto add_older = [&](std::string_view bytes) {
-        const std::string older = hash(cover_body("", bytes));
-        if (older != fingerprints.current) {
-            fingerprints.older.push_back(older);
-        }
-    };
-    if (const std::optional<std::string> upload = without_boundary(request)) {
-        add_older(*upload);
-    }
-    const bool is_as_before = body.kind == CoveredBody::Kind::json || body.kind == CoveredBody::Kind::bytes;
-    if (!is_as_before || !ignored_fields.empty()) {
-        add_older(request.body);
-    }
-    return fingerprints;
+std::string hash_of(const http::Request& request, const CoveredBody& body) {
+    return to_hex(http_fingerprint(request.method, request.target, body));
 }
 
-Fingerprints fingerprints_of_bytes(const http::Request& request) {
+}  // namespace
+
+std::string fingerprint_of(const http::Request& request, const std::vector<std::string>& ignored_fields) {
+    const std::string_view type = request.headers.get("Content-Type").value_or("");
+    return hash_of(request, cover_body(type, request.body, checked(ignored_fields)));
+}
+
+std::string fingerprint_of_bytes(const http::Request& request) {
     std::optional<std::string> upload = without_boundary(request);  // a retry has another boundary
-    const CoveredBody body{CoveredBody::Kind::bytes, upload ? *std::move(upload) : request.body};
-    return {to_hex(http_fingerprint(request.method, request.target, body)), {}};
+    return hash_of(request, {CoveredBody::Kind::bytes, upload ? *std::move(upload) : request.body});
+}
+
+std::vector<std::string> older_fingerprints_of(const http::Request& request, const std::string& current) {
+    std::vector<std::string> older;
+    if (const std::optional<std::string> upload = without_boundary(request)) {
+        older.push_back(hash_of(request, cover_body("", *upload)));
+    }
+    older.push_back(hash_of(request, cover_body("", request.body)));
+    std::erase(older, current);
+    return older;
 }
 
 }  // namespace idempotency

@@ -11,16 +11,17 @@ namespace idempotency {
 /// The fingerprints of one request. Each fingerprint has 64 hexadecimal digits.
 struct Fingerprints {
     std::string current;
-    /// The fingerprints that the same request has in older formats, where they differ from `current`. A JSON body
-    /// has none, unless the operation has ignored fields.
-    std::vector<std::string> older;
+    std::vector<std::string> older;  ///< see older_fingerprints_of()
 };
 
 /// @throws ProgramError if an ignored field is not a JSON Pointer
-[[nodiscard]] Fingerprints fingerprints_of(const http::Request& request,
-                                           const std::vector<std::string>& ignored_fields);
+[[nodiscard]] std::string fingerprint_of(const http::Request& request, const std::vector<std::string>& ignored_fields);
 
 /// The fingerprint of a request whose body is too large to parse.
-[[nodiscard]] Fingerprints fingerprints_of_bytes(const http::Request& request);
+[[nodiscard]] std::string fingerprint_of_bytes(const http::Request& request);
+
+/// The other fingerprints that a stored key of this request can have: those of older formats, and those from before
+/// its operation had ignored fields or a higher body limit. Each takes another pass over the body.
+[[nodiscard]] std::vector<std::string> older_fingerprints_of(const http::Request& request, const std::string& current);
 
 }  // namespace idempotency

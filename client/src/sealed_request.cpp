@@ -123,13 +123,18 @@ http::Headers headers_to_replay(const Operation& operation, const http::Headers&
 }  // namespace
 
 SealedRequest::SealedRequest(std::span<const Secret> secrets, const Operation& operation, std::string owner,
-                             Fingerprints hashes)
+                             std::string hash)
     : secrets_(secrets),
       operation_(&operation),
       owner_(std::move(owner)),
-      hashes_(std::move(hashes)),
+      hashes_{std::move(hash), {}},
       secret_(&secrets.front()),
       fingerprints_(keyed_with(*secret_)) {}
+
+void SealedRequest::add_older(std::vector<std::string> hashes) {
+    hashes_.older = std::move(hashes);
+    fingerprints_ = keyed_with(*secret_);
+}
 
 const Secret* SealedRequest::find(std::string_view label) const noexcept {
     const auto found = std::ranges::find(secrets_, label, &Secret::label);

@@ -5,6 +5,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "fingerprint.hpp"
 #include "idempotency/operation.hpp"
@@ -18,8 +19,11 @@ public:
     /// Begins with the first secret. The secrets and the operation must outlive this object.
     /// @param secrets must not be empty
     /// @param owner see Row::owner
-    /// @param hashes the plain fingerprints of the request
-    SealedRequest(std::span<const Secret> secrets, const Operation& operation, std::string owner, Fingerprints hashes);
+    /// @param hash the plain fingerprint of the request
+    SealedRequest(std::span<const Secret> secrets, const Operation& operation, std::string owner, std::string hash);
+
+    /// Sends these plain fingerprints too, keyed like the current one. Call it before adopt().
+    void add_older(std::vector<std::string> hashes);
 
     /// The fingerprints to send to idempotency_open.
     [[nodiscard]] const Fingerprints& fingerprints() const noexcept { return fingerprints_; }

@@ -171,6 +171,20 @@ TEST_F(Opening, TheHashOfIgnoredFieldsIsSentOnlyAfterAReuseWithAnyStatus) {
     EXPECT_EQ(one.says("send", 409, {}, reuse), "respond 409");
 }
 
+TEST_F(Opening, TheOlderFingerprintOfAFormIsSentOnlyAfterAReuse) {
+    request.headers.set("Content-Type", "application/x-www-form-urlencoded");
+    request.body = "sku=A";
+    // {"code":"idempotency_key_reuse"}
+    const std::string reuse = "7b22636f6465223a226964656d706f74656e63795f6b65795f7265757365227d";
+    Driven& one = started();
+    one.begins();
+    EXPECT_FALSE(one.argument(0).contains("older_fingerprints"));
+    ASSERT_EQ(one.says("send", 422, {}, reuse), "begin");
+    one.begins();
+    const std::string of_bytes = to_hex(*Fingerprinter().compute("POST", "/orders", request.body));
+    EXPECT_EQ(one.argument(0)["older_fingerprints"], json::array({of_bytes}));
+}
+
 TEST_F(Opening, AKeyOfAnyBytesBecomesText) {
     request.headers.set("Idempotency-Key", std::string("a\xE4\0", 3));
     Driven& one = started();

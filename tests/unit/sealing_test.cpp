@@ -166,7 +166,7 @@ protected:
 
     const std::vector<Secret> secrets = sealing::secrets_in(new_secret);
     Operation operation{.action = "POST /orders"};
-    const sealing::SealedRequest request{secrets, operation, an_id, {std::string(64, '0'), {}}};
+    const sealing::SealedRequest request{secrets, operation, an_id, std::string(64, '0')};
 };
 
 TEST_F(StandIn, HasTheContentTypesOfTheVectors) {
