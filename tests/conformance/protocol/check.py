@@ -48,6 +48,7 @@ PARTS = {
     "listed": Layer.FRAMEWORK,
     "messages": Layer.FRAMEWORK,
     "prepared_session": Layer.FRAMEWORK,
+    "prepared_statements": Layer.DATABASE,
     "deleted_user": Layer.DATABASE,
     "key_format": Layer.FRAMEWORK,
     "idle_timeout": Layer.DATABASE,

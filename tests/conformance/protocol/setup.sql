@@ -78,8 +78,17 @@ BEGIN
   RETURN NULL;
 END $$;
 
+-- A library that marks first inserts the row with its mark.
 CREATE FUNCTION conformance.lose_mark() RETURNS trigger
-LANGUAGE plpgsql AS 'BEGIN RETURN OLD; END';
+LANGUAGE plpgsql AS $$
+BEGIN
+  IF TG_OP = 'UPDATE' THEN
+    RETURN OLD;
+  END IF;
+  NEW.response_status := 100;
+  NEW.expires_at := NEW.response_body ->> 'keep_until';
+  RETURN NEW;
+END $$;
 
 CREATE FUNCTION conformance.count_attempt() RETURNS trigger
 LANGUAGE plpgsql AS $$

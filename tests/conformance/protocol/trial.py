@@ -261,7 +261,7 @@ class Trial:
         """Runs the statement whenever a key of the test's user is claimed, marked or stored."""
         event, condition = {
             "claim": ("INSERT", "NEW.state = 'in_progress'"),
-            "mark": ("UPDATE", "NEW.response_status = 101"),
+            "mark": ("INSERT OR UPDATE", "NEW.response_status = 101"),
             "close": ("UPDATE", "NEW.state = 'completed'"),
         }[moment]
         with self._trigger(f"AFTER {event}", condition, f"run_argument({quote(statement)})"):
@@ -270,7 +270,7 @@ class Trial:
     def losing_marks(self) -> contextlib.AbstractContextManager[None]:
         """Each mark of the test's user seems to succeed, but does not stay in the row."""
         is_mark = "NEW.response_status = 101 AND NOT NEW.response_body ? 'first_status'"
-        return self._trigger("BEFORE UPDATE", is_mark, "lose_mark()")
+        return self._trigger("BEFORE INSERT OR UPDATE", is_mark, "lose_mark()")
 
     @contextlib.contextmanager
     def outage_after_a_lost_mark(self) -> Iterator[None]:
