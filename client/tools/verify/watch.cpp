@@ -152,10 +152,12 @@ BEGIN
   CREATE OR REPLACE FUNCTION idempotency_verify.note_mark() RETURNS trigger
   LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $function$
   BEGIN
-    IF OLD.created_at < (SELECT began FROM idempotency_verify.trial) THEN
+    IF coalesce(OLD.created_at, NEW.created_at) < (SELECT began FROM idempotency_verify.trial) THEN
       RETURN NULL; -- the key of an earlier request
     END IF;
-    IF TG_OP = 'UPDATE' AND OLD.response_status = {unmarked} AND NEW.response_status <> {unmarked} THEN
+    IF TG_OP = 'INSERT'
+      OR TG_OP = 'UPDATE' AND OLD.response_status = {unmarked} AND NEW.response_status <> {unmarked}
+    THEN
       INSERT INTO idempotency_verify.marks VALUES (pg_current_xact_id(), pg_current_snapshot(), false);
     ELSIF TG_OP = 'DELETE' AND OLD.response_status = {marked} THEN
       INSERT INTO idempotency_verify.marks VALUES (NULL, NULL, true);
@@ -175,6 +177,11 @@ BEGIN
       EXECUTE format($query$
         CREATE TRIGGER idempotency_verify_marks AFTER UPDATE OR DELETE ON %s
         FOR EACH ROW WHEN (OLD.state = 'in_progress' AND OLD.response_status IN ({unmarked}, {marked}))
+        EXECUTE FUNCTION idempotency_verify.note_mark()$query$, keys);
+      -- A library that marks first inserts the row with its mark. With first_status, the row replaces a lost one.
+      EXECUTE format($query$
+        CREATE TRIGGER idempotency_verify_first_marks AFTER INSERT ON %s
+        FOR EACH ROW WHEN (NEW.response_status = {marked} AND NOT NEW.response_body ? 'first_status')
         EXECUTE FUNCTION idempotency_verify.note_mark()$query$, keys);
     EXCEPTION WHEN OTHERS THEN
       NULL; -- take() says so if it meets own commits

@@ -11,6 +11,7 @@ VERDICTS = {
     "/checkout": PROTECTED,
     "/other-role": PROTECTED,
     "/announced": PROTECTED,
+    "/marked-first": PROTECTED,
     "/export": PROTECTED,
     "/with-session": PROTECTED,
     "/declined": PROTECTED,

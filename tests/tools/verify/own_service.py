@@ -97,6 +97,7 @@ HANDLERS = {
     "checkout": ([Attempt.write, Attempt.write], {"status": 201}),
     "other-role": ([Attempt.write_and_mark_on_another_connection], {"status": 201}),
     "announced": ([Attempt.mark_effect, Attempt.write_unwatched], {"status": 201}),
+    "marked-first": ([Attempt.write_unwatched], {"status": 201, "marked": True}),
     "export": ([Attempt.write_after_close], {"status": 202}),
     "with-session": ([Attempt.write_session, Attempt.write], {"status": 201}),
     "declined": ([Attempt.write], {"status": 402}),
@@ -130,6 +131,7 @@ def respond(name):
         "action": name,
         "fingerprint": hashlib.sha256(name.encode()).hexdigest(),
         "attempt": str(uuid.uuid4()),
+        "mark_first": name == "marked-first",
     }
     while True:
         next_, status, headers, body, claim = call("idempotency_open(%s)", Json(request))

@@ -194,7 +194,7 @@ def test_application_that_hangs_is_not_checked(start, app):
 
     # The request has a lock on the keys. That leaves their trigger,
     # and does not hold up the next run.
-    assert "the trigger on the keys stays" in out[end:] and sql(OUR_OBJECTS) == 2
+    assert "the trigger on the keys stays" in out[end:] and sql(OUR_OBJECTS) == 3
     proxy = start("--json")
     proxy.post("/orders")
     app.ended.set()
@@ -224,7 +224,7 @@ def test_next_start_removes_the_triggers_of_a_killed_run(start):
     while sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"):
         pass  # the server ends that session
     proxy = start("--ignore-table", "*")
-    assert sql(OUR_OBJECTS) == 2  # the schema, and the trigger on the keys
+    assert sql(OUR_OBJECTS) == 3  # the schema, and the two triggers on the keys
     proxy.stop()
     assert sql(OUR_OBJECTS) == 0
 
