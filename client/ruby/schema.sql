@@ -3937,8 +3937,9 @@ SET extra_float_digits = 1
 SET jit = off -- the planner expects a thousand rows from each level, and would compile in each call
 AS $$
 BEGIN
+  document := replace(replace(document, E'\\\\', E'\\u005c'), E'\\"', E'\\u0022');
   RETURN (
-    SELECT string_agg(
+    SELECT nullif(string_agg(
       CASE WHEN place % 2 = 0 OR piece !~ '[0-9.]{16}' THEN piece ELSE (
         SELECT string_agg(
           CASE
@@ -3958,15 +3959,14 @@ BEGIN
               ELSE ''
             END) AS found (digits))
       END,
-      '"' ORDER BY place)
-    FROM string_to_table(
-        replace(replace(document, E'\\\\', E'\\u005c'), E'\\"', E'\\u0022'), '"')
-      WITH ORDINALITY AS pieces (piece, place));
+      '"' ORDER BY place), document)
+    FROM string_to_table(document, '"') WITH ORDINALITY AS pieces (piece, place));
 END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_quote_long_numbers(text) IS
-'Internal: replaces each long number of valid JSON with a string of its significant digits.';
+'Internal: replaces each long number of valid JSON with a string of its significant digits, and '
+'returns null if there is none.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea
