@@ -3707,8 +3707,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_end(
   uuid, uuid, integer, text, bytea, jsonb, boolean, boolean, uuid, text, timestamptz, jsonb) IS
 'Internal: completes a key with a final response, or frees the key.';
--- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). No function here uses LANGUAGE sql,
--- because PostgreSQL would parse and plan such a function again in each request.
+-- The fingerprint in PL/pgSQL: canonical JSON (RFC 8785). A function here uses LANGUAGE sql only
+-- if the planner inlines it, because PostgreSQL would plan any other again in each request.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_number(number text)
 RETURNS text
@@ -3813,6 +3813,22 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_sort_key(text) IS
 'Internal: a text whose bytes sort as the name of a member does in canonical JSON.';
 
+-- Most values are already canonical, and this test takes less time than a call to write one. The
+-- planner inlines it. A decimal has at most 15 digits, no zero at its end, and is at least 0.1.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_canonical(value json)
+RETURNS boolean
+LANGUAGE sql STABLE PARALLEL SAFE
+RETURN CASE
+  WHEN pg_column_size(value) > 1000 THEN false
+  WHEN starts_with(value::text, '"') THEN strpos(value::text, E'\\') = 0
+  WHEN octet_length(value::text) > 15 THEN false
+  ELSE value::text
+    ~ '^(true|false|null|0|-?[1-9][0-9]*([.][0-9]*[1-9])?|-?0[.]([1-9][0-9]*)?[1-9])$'
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_is_canonical(json) IS
+'Internal: whether a member or an element is a short value that is written in its canonical form.';
+
 -- Each level of a recursion holds copies of its text, so a plain recursion would need depth times
 -- size in memory. Here a child with more than half of the text leaves a gap, which the next round
 -- of the loop fills. The function calls itself only for the other children, so the text halves with
@@ -3823,6 +3839,7 @@ LANGUAGE plpgsql IMMUTABLE
 AS $$
 DECLARE
   gap CONSTANT text := E'\x01'; -- canonical JSON has no control characters
+  max_depth CONSTANT integer := 500; -- another limit would change the fingerprints of stored keys
   before_gap text;
   after_gap text;
   size_limit integer; -- at most one child is larger
@@ -3831,7 +3848,7 @@ DECLARE
   has_duplicate boolean;
 BEGIN
   LOOP
-    IF depth > 500 THEN -- another limit would change the fingerprints of stored keys
+    IF depth > max_depth THEN
       RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
     END IF;
     CASE json_typeof(value)
@@ -3847,8 +3864,13 @@ BEGIN
         size_limit := octet_length(value::text) / 2 + 200;
         SELECT
           '{' || coalesce(string_agg(
-            @extschema@.idempotency_canonical_string(name) || ':' || CASE
+            CASE
+              WHEN strpos(name, E'\u0001') = 0 THEN to_json(name)::text
+              ELSE @extschema@.idempotency_canonical_string(name)
+            END || ':' || CASE
               WHEN pg_column_size(member) > size_limit THEN gap
+              WHEN depth < max_depth AND @extschema@.idempotency_is_canonical(member)
+              THEN member::text
               ELSE @extschema@.idempotency_canonical_value(member, depth + 1)
             END,
             ','
@@ -3869,6 +3891,7 @@ BEGIN
           '[' || coalesce(string_agg(
             CASE
               WHEN pg_column_size(item) > size_limit THEN gap
+              WHEN depth < max_depth AND @extschema@.idempotency_is_canonical(item) THEN item::text
               ELSE @extschema@.idempotency_canonical_value(item, depth + 1)
             END,
             ',' ORDER BY number), '') || ']',
