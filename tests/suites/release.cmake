@@ -36,9 +36,12 @@ suite(anomalies SECONDS 240 BUILDS extension extension_anomalies INSTALLS @pytes
 suite(sessions SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/faults/sessions.py)
 suite(portable_sessions SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/faults/sessions.py 60 portable)
 
-# No way of using a key takes over 5 percent more instructions than recorded, relative to SQL by hand. No request body
-# takes a service with the options of the first examples to 400 MB.
+# No way of using a key takes over 5 percent more instructions than recorded, relative to SQL by hand, and no library
+# does, relative to its service without a key. No request body takes a service with the options of the first examples
+# to 400 MB.
 suite(instructions SECONDS 240 BUILDS extension INSTALLS @valgrind RUNS tests/bench/instructions.sh check)
+suite(instructions.libraries SECONDS 600 BUILDS extension INSTALLS @valgrind @services @adapters @cpp @boost
+  RUNS tests/bench/libraries.py --check)
 suite(bodies SECONDS 600 BUILDS extension INSTALLS @services
   RUNS tests/faults/bodies.sh express,hono,flask,django,fastapi,rails)
 
