@@ -33,15 +33,15 @@ type requestBody struct {
 	size   int64
 }
 
-// read takes the whole body from the request, and writes it to the observer too.
-func (b *requestBody) read(r *http.Request, limit int64, observer io.Writer) error {
+// read takes the whole body from the request.
+func (b *requestBody) read(r *http.Request, limit int64) error {
 	if r.ContentLength > limit {
 		return errTooLarge
 	}
 	if r.Body == nil {
 		return nil
 	}
-	_, err := io.Copy(io.MultiWriter(b, observer), http.MaxBytesReader(nil, r.Body, limit))
+	err := b.keep(http.MaxBytesReader(nil, r.Body, limit))
 	switch {
 	case err == nil:
 		return nil
@@ -53,28 +53,21 @@ func (b *requestBody) read(r *http.Request, limit int64, observer io.Writer) err
 	return errIncomplete
 }
 
-func (b *requestBody) Write(data []byte) (int, error) {
-	b.size += int64(len(data))
-	if b.size <= longestBodyInMemory {
-		b.memory = append(b.memory, data...)
-		return len(data), nil
+func (b *requestBody) keep(body io.Reader) error {
+	start, err := io.ReadAll(io.LimitReader(body, longestBodyInMemory+1))
+	if err != nil {
+		return err
 	}
-	if b.file == nil {
-		if err := b.moveToFile(); err != nil {
-			return 0, err
-		}
+	if len(start) <= longestBodyInMemory {
+		b.memory, b.size = start, int64(len(start))
+		return nil
 	}
-	return b.file.Write(data)
-}
-
-func (b *requestBody) moveToFile() (err error) {
 	if b.file, err = os.CreateTemp("", "idempotency-"); err != nil {
 		return err
 	}
 	// Without a name, the file goes even if the process is killed. Windows refuses this.
 	_ = os.Remove(b.file.Name())
-	_, err = b.file.Write(b.memory)
-	b.memory = nil
+	b.size, err = io.Copy(b.file, io.MultiReader(bytes.NewReader(start), body))
 	return err
 }
 

@@ -16,22 +16,22 @@ import (
 
 const deepestJSON = 1000
 
-// canonicalJSON returns the canonical form of a document and the depth of its nesting. The form is
-// nil if the document has none. docs/fingerprint.md lists the reasons.
-func canonicalJSON(document []byte) (canonical []byte, depth int) {
+// canonicalJSON returns the canonical form of a document, and whether a number is long enough to
+// lose digits in it. The form is nil if the document has none, for a reason in docs/fingerprint.md.
+func canonicalJSON(document []byte) (canonical []byte, mayHaveRounded bool) {
 	if !utf8.Valid(document) || !json.Valid(document) {
-		return nil, 0
+		return nil, false
 	}
 	ends, depth := findContainers(document)
 	if depth > deepestJSON {
-		return nil, 0
+		return nil, false
 	}
 	w := canonicalWriter{text: document, ends: ends, out: make([]byte, 0, len(document))}
 	w.writeValue(w.nextToken(0))
 	if w.hasNoForm {
-		return nil, 0
+		return nil, false
 	}
-	return w.out, depth
+	return w.out, w.mayHaveRounded
 }
 
 // findContainers returns where each array and object of a valid document ends, indexed by its
@@ -73,6 +73,8 @@ type canonicalWriter struct {
 	ends      []int32 // from findContainers
 	out       []byte
 	hasNoForm bool // because of a duplicate name, a lone surrogate or a number that is too large
+
+	mayHaveRounded bool
 }
 
 // isSeparator is true for white space, a comma and a colon.
@@ -186,6 +188,7 @@ func (w *canonicalWriter) writeNumber(text []byte) {
 		w.out = append(w.out, text...)
 		return
 	}
+	w.mayHaveRounded = w.mayHaveRounded || len(text) > safeDigits
 	switch number, err := strconv.ParseFloat(string(text), 64); {
 	case err != nil:
 		w.hasNoForm = true

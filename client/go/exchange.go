@@ -133,7 +133,7 @@ func (e *exchange) open(
 	if err != nil {
 		return nil, report.failure(err)
 	}
-	hashes, err := fingerprintsOf(r, body, e.once.options.BodyLimit)
+	hash, err := fingerprintOf(r, body, e.once.options.BodyLimit)
 	if refusal, ok := errors.AsType[*bodyError](err); ok {
 		return nil, report.refusal(refusal.reply)
 	} else if err != nil {
@@ -145,7 +145,7 @@ func (e *exchange) open(
 
 	values := &lentValues{Context: context.WithoutCancel(r.Context())}
 	defer values.areGone.Store(true)
-	sealed := newSealedRequest(e.once.secrets, report, from.principal(), hashes)
+	sealed := newSealedRequest(e.once.secrets, report, from.principal(), hash)
 	holder := e.newHolder(r, values, report, rules, sealed, opening{
 		sender: from,
 		Key:    keyOf(r),

@@ -12,62 +12,71 @@ import (
 	"mime"
 	"net/http"
 	"strings"
-	"unicode"
 )
 
-// fingerprints are the members of an opening that describe the request's target and body.
-type fingerprints struct {
-	Current string   `json:"fingerprint"`
-	Older   []string `json:"older_fingerprints,omitempty"`
+// A fingerprint is the plain hash of a request's target and body, in hexadecimal.
+type fingerprint struct {
+	current string
+
+	// older is nil unless the body is JSON, and then hashes its bytes. PostgreSQL has computed the
+	// fingerprint of some keys of formats 4 and 5, and the SQL-only installation hashes the bytes of
+	// JSON that is too deep for its stack, or has a character that the database's encoding lacks.
+	older func() string
 }
 
-// fingerprintsOf reads the request into body. JSON that fits in memory counts in its canonical
-// form, and any other body counts as bytes.
-func fingerprintsOf(r *http.Request, body *requestBody, limit int64) (fingerprints, error) {
-	path, query := targetOf(r)
-	head := fmt.Sprintf("%s\n%s\n", strings.ToUpper(r.Method), path)
-	hash := sha256.New()
-	hash.Write([]byte(head))
-	delimiter := delimiterOf(r)
-	covered := &boundaryFilter{to: hash, delimiter: delimiter}
-	if err := body.read(r, limit, covered); err != nil {
-		return fingerprints{}, err
+// fingerprintOf reads the request into body. JSON that fits in memory counts in its canonical form,
+// and any other body counts as bytes.
+func fingerprintOf(r *http.Request, body *requestBody, limit int64) (fingerprint, error) {
+	if err := body.read(r, limit); err != nil {
+		return fingerprint{}, err
 	}
-	if body.size == 0 {
-		if err := coverParsedForm(r, covered); err != nil {
-			return fingerprints{}, err
+	path, query := targetOf(r)
+	head := strings.ToUpper(r.Method) + "\n" + path + "\n"
+	delimiter := delimiterOf(r)
+	document := withoutBoundary(body.memory, delimiter)
+	canonical, mayHaveRounded := canonicalJSON(document)
+	if canonical == nil {
+		sum, err := hashOfBytes(head, r, body, delimiter)
+		return fingerprint{current: withQuery(sum, query)}, err
+	}
+
+	hashOf := func(text []byte) string {
+		hash := sha256.New()
+		hash.Write([]byte(head))
+		hash.Write(text)
+		return withQuery(hash.Sum(nil), query)
+	}
+	current := hashOf(canonical)
+	if mayHaveRounded {
+		if quoted := quoteLongNumbers(document); quoted != nil {
+			exact, _ := canonicalJSON(quoted)
+			current = joinHashes(current, hashOf(exact))
 		}
 	}
-	covered.end()
-	ofBytes := withQuery(hash.Sum(nil), query)
-
-	document := withoutBoundary(body.memory, delimiter)
-	canonical, depth := canonicalJSON(document)
-	if canonical == nil {
-		return fingerprints{Current: ofBytes}, nil
-	}
-	hashOf := func(canonical []byte) string {
-		sum := sha256.Sum256(append([]byte(head), canonical...))
-		return withQuery(sum[:], query)
-	}
-	found := fingerprints{Current: hashOf(canonical)}
-	if quoted := quoteLongNumbers(document); quoted != nil {
-		exact, _ := canonicalJSON(quoted)
-		found.Current = joinHashes(found.Current, hashOf(exact))
-	}
-	if mayHaveCountedAsBytes(canonical, depth) {
-		found.Older = []string{ofBytes}
-	}
-	return found, nil
+	return fingerprint{current: current, older: func() string { return hashOf(document) }}, nil
 }
 
-// mayHaveCountedAsBytes is for the keys of formats 4 and 5 whose fingerprint PostgreSQL has
-// computed. The SQL-only installation hashes the bytes of JSON that is too deep for its stack, or
-// that has a character which the database's encoding lacks.
-func mayHaveCountedAsBytes(canonical []byte, depth int) bool {
-	const tooDeepForSQL = 500
-	isBeyondASCII := func(character rune) bool { return character > unicode.MaxASCII }
-	return depth >= tooDeepForSQL || bytes.ContainsFunc(canonical, isBeyondASCII)
+// closestTo chooses what to send for a key whose row has this plain fingerprint.
+func (f fingerprint) closestTo(stored string) string {
+	if stored != f.current && f.older != nil && stored == f.older() {
+		return stored
+	}
+	return f.current
+}
+
+func hashOfBytes(
+	head string, r *http.Request, body *requestBody, delimiter []byte,
+) (sum []byte, err error) {
+	hash := sha256.New()
+	hash.Write([]byte(head))
+	covered := &boundaryFilter{to: hash, delimiter: delimiter}
+	if body.size == 0 {
+		err = coverParsedForm(r, covered)
+	} else if _, err = io.Copy(covered, body.reader()); err != nil {
+		err = fmt.Errorf("the body could not be read from its temporary file: %w", err)
+	}
+	covered.end()
+	return hash.Sum(nil), err
 }
 
 // withQuery turns the hash of a method, a path and a body into a fingerprint in hexadecimal.

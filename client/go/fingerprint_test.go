@@ -29,9 +29,9 @@ func TestEachVectorHasItsFingerprint(t *testing.T) {
 		body, _ := hex.DecodeString(vector.Body)
 		r := httptest.NewRequest(vector.Method, "/", bytes.NewReader(body))
 		r.RequestURI = vector.Path
-		got, err := fingerprintsOf(r, &requestBody{}, DefaultBodyLimit)
-		if got.Current != vector.SHA256 {
-			t.Errorf("%s: got %s, %v", vector.Name, got, err)
+		got, err := fingerprintOf(r, &requestBody{}, DefaultBodyLimit)
+		if got.current != vector.SHA256 {
+			t.Errorf("%s: got %s, %v", vector.Name, got.current, err)
 		}
 	}
 	if len(vectors) == 0 {
@@ -45,22 +45,40 @@ func TestRecordedRequestsKeepTheirFingerprints(t *testing.T) {
 	const form, upload = "application/x-www-form-urlencoded", "multipart/form-data; boundary=b"
 	for _, r := range []struct{ target, contentType, body, starts string }{
 		{"/orders", "application/json", `{"b": 1.0, "a": "\u00e9"}`, "652251db [bbe30849]"},
-		{"/orders", "application/json", "[]" + strings.Repeat(" ", 1<<20-2), "f1a80f93 []"},
-		{"/orders", "", " 1e0 ", "2bbc02eb []"},
+		{"/orders", "application/json", "[]" + strings.Repeat(" ", 1<<20-2), "f1a80f93 [cee938f7]"},
+		{"/orders", "", " 1e0 ", "2bbc02eb [3152e95b]"},
 		{"/orders", "application/json", `{"a": 1, "a": 2}`, "66c98878 []"},
-		{"/orders", "application/json; boundary=b", `[ "--b" ]`, "5a8640a4 []"},
+		{"/orders", "application/json; boundary=b", `[ "--b" ]`, "5a8640a4 [3eb7c2d7]"},
 		{"/orders", form, "b=1&a=%E9+", "e9baa2b8 []"},
 		{"/files", upload, "--b\r\n\xff\r\n--b--", "87426482 []"},
-		{"/or%20ders?b=1?&a=%20#c", "application/json", "{ }", "0e265dc3 []"},
+		{"/or%20ders?b=1?&a=%20#c", "application/json", "{ }", "0e265dc3 [73a4690a]"},
 		{"/orders?", "", "", "c021f219 []"},
 		{"/caf\xe9?a=\xe9", "", "", "61adbaa9 []"},
 	} {
 		sent := httptest.NewRequest("POST", r.target, strings.NewReader(r.body))
 		sent.Header.Set("Content-Type", r.contentType)
-		got, err := fingerprintsOf(sent, &requestBody{}, DefaultBodyLimit)
-		starts := fmt.Sprintf("%.8s %.8s", got.Current, got.Older)
+		got, err := fingerprintOf(sent, &requestBody{}, DefaultBodyLimit)
+		older := ""
+		if got.older != nil {
+			older = got.older()
+		}
+		starts := fmt.Sprintf("%.8s [%.8s]", got.current, older)
 		if starts != r.starts {
 			t.Errorf("%q with %.40q: got %s, %v", r.target, r.body, starts, err)
+		}
+	}
+}
+
+func TestOlderFingerprintIsComputedOnlyAfterAMismatch(t *testing.T) {
+	calls := 0
+	hash := fingerprint{current: "aa", older: func() string { calls++; return "bb" }}
+	sealed := newSealedRequest([]*secret{newSecret(firstSecret)}, reporter{}, "ann", hash)
+	if sealed.adopt("aa"); sealed.sent != "aa" || calls != 0 {
+		t.Errorf("a row with the current fingerprint: sent %s after %d calls", sealed.sent, calls)
+	}
+	for stored, want := range map[string]string{"bb": "bb", "cc": "aa"} {
+		if sealed.adopt(stored); sealed.sent != want {
+			t.Errorf("a row with %s: sent %s, want %s", stored, sealed.sent, want)
 		}
 	}
 }

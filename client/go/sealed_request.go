@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -20,31 +19,27 @@ const (
 	longestJSONToRead = 1 << 20
 )
 
-// A sealedRequest has the secret and the fingerprints of one request, which all its tries share.
+// A sealedRequest has the secret and the fingerprint of one request, which all its tries share.
 type sealedRequest struct {
 	secrets []*secret
 	report  reporter
-	owner   string       // the principal's UUID
-	hashes  fingerprints // plain
+	owner   string // the principal's UUID
+	hash    fingerprint
 
-	secret *secret      // seals the response
-	sent   fingerprints // what idempotency_open gets
+	secret *secret // seals the response
+	sent   string  // the fingerprint that idempotency_open gets
 }
 
 func newSealedRequest(
-	secrets []*secret, report reporter, owner string, hashes fingerprints,
+	secrets []*secret, report reporter, owner string, hash fingerprint,
 ) *sealedRequest {
-	s := &sealedRequest{secrets: secrets, report: report, owner: owner, hashes: hashes}
-	s.secret, s.sent = secrets[0], s.keyedWith(secrets[0])
+	s := &sealedRequest{secrets: secrets, report: report, owner: owner, hash: hash}
+	s.use(secrets[0])
 	return s
 }
 
-func (s *sealedRequest) keyedWith(with *secret) fingerprints {
-	keyed := fingerprints{Current: with.fingerprint(s.owner, s.hashes.Current)}
-	for _, hash := range s.hashes.Older {
-		keyed.Older = append(keyed.Older, with.fingerprint(s.owner, hash))
-	}
-	return keyed
+func (s *sealedRequest) use(chosen *secret) {
+	s.secret, s.sent = chosen, chosen.fingerprint(s.owner, s.hash.current)
 }
 
 // find returns nil, and logs what to do, if this process lacks the secret.
@@ -64,12 +59,12 @@ func (s *sealedRequest) logUnreadable(explanation string) {
 		"opened. " + explanation)
 }
 
-// open passes the request with its fingerprints to call, which has to run idempotency_open. If the
+// open passes the request with its fingerprint to call, which has to run idempotency_open. If the
 // key belongs to another of our secrets, it calls again under that secret. A replay is unsealed.
 func (s *sealedRequest) open(request opening, call func(opening) (reply, error)) (reply, error) {
 	request.Sealed = true
 	for adoptions := 0; ; adoptions++ {
-		request.fingerprints = s.sent
+		request.Fingerprint = s.sent
 		opened, err := call(request)
 		switch {
 		case err != nil || opened.next != "send":
@@ -86,20 +81,17 @@ func (s *sealedRequest) open(request opening, call func(opening) (reply, error))
 // compare the fingerprints of different secrets. If the stored fingerprint is a plain hash, we send
 // a plain hash too, but still seal. The result is false if we lack the secret.
 func (s *sealedRequest) adopt(stored string) bool {
-	adopted, candidates := s.secrets[0], s.hashes
 	storedBytes, _ := hex.DecodeString(stored) // PostgreSQL has encoded it
-	if label := labelOf(storedBytes); label != "" {
-		if adopted = s.find(label); adopted == nil {
-			return false
-		}
-		candidates = s.keyedWith(adopted)
+	label := labelOf(storedBytes)
+	if label == "" {
+		s.secret, s.sent = s.secrets[0], s.hash.closestTo(stored)
+		return true
 	}
-	// We send just one, because PostgreSQL tries older fingerprints only for a stored response.
-	s.secret, s.sent = adopted, fingerprints{Current: candidates.Current}
-	if slices.Contains(candidates.Older, stored) {
-		s.sent.Current = stored
+	adopted := s.find(label)
+	if adopted != nil {
+		s.use(adopted)
 	}
-	return true
+	return adopted != nil
 }
 
 // unseal restores the handler's response. It leaves refusals, plain rows and the responses that an
@@ -116,17 +108,13 @@ func (s *sealedRequest) unseal(sent reply) reply {
 	if found == nil {
 		return otherSecret(sent.errorURL)
 	}
-	// The reply does not say which of our fingerprints the row has.
-	for _, fingerprint := range append([]string{s.sent.Current}, s.sent.Older...) {
-		candidate := rowOfResponse(s.owner, fingerprint)
-		headers, body, err := found.unseal(candidate, sent.status, sent.body)
-		if err == nil {
-			sent.headers, sent.body = headersToReplay(headers, sent.isReplay()), body
-			return sent
-		}
+	headers, body, err := found.unseal(rowOfResponse(s.owner, s.sent), sent.status, sent.body)
+	if err != nil {
+		s.logUnreadable("It was changed, or was copied from another key")
+		return otherSecret(sent.errorURL)
 	}
-	s.logUnreadable("It was changed, or was copied from another key")
-	return otherSecret(sent.errorURL)
+	sent.headers, sent.body = headersToReplay(headers, sent.isReplay()), body
+	return sent
 }
 
 // seal puts the sealed response into the ending, beside the few facts that PostgreSQL needs.
@@ -148,7 +136,7 @@ func (s *sealedRequest) seal(end ending, headers http.Header, body []byte) endin
 		end.addedHeaders = map[string]string{"Cache-Control": "no-store"}
 		lines = append(lines, headerLine{"cache-control", "no-store"})
 	}
-	end.body = s.secret.seal(rowOfResponse(s.owner, s.sent.Current), end.Status, lines, body)
+	end.body = s.secret.seal(rowOfResponse(s.owner, s.sent), end.Status, lines, body)
 	return end
 }
 
