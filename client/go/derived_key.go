@@ -3,7 +3,6 @@
 package idempotency
 
 import (
-	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"net/http"
@@ -22,7 +21,7 @@ import (
 func DerivedKey(r *http.Request, purpose string) string {
 	if exchange := exchangeOf(r); exchange != nil {
 		if held := exchange.heldClaim(); held != nil {
-			return deriveKey(held.PrincipalID, held.Key, purpose)
+			return deriveKey(held.principalID(), held.key(), purpose)
 		}
 	}
 	return randomUUID()
@@ -34,29 +33,25 @@ func deriveKey(parts ...string) string {
 	for _, part := range parts {
 		fmt.Fprintf(hash, "%d:%s", len(part), part)
 	}
-	return formatUUID([16]byte(hash.Sum(nil)), 8)
+	id := uuid.UUID(hash.Sum(nil))
+	id[6] = id[6]&0x0f | 0x80 // version 8
+	id[8] = id[8]&0x3f | 0x80 // the variant of RFC 9562
+	return id.String()
 }
 
 // canonicalUUID returns a UUID in lower case. Like idempotency_open, it accepts only the form with
 // hyphens and without braces.
 func canonicalUUID(text string) (canonical string, isUUID bool) {
 	id, err := uuid.Parse(text)
-	if err != nil || !strings.EqualFold(id.String(), text) {
+	if err != nil {
 		return "", false
 	}
-	return id.String(), true
+	if canonical = id.String(); !strings.EqualFold(canonical, text) {
+		return "", false
+	}
+	return canonical, true
 }
 
 func randomUUID() string {
-	var id [16]byte
-	if _, err := rand.Read(id[:]); err != nil {
-		panic(err)
-	}
-	return formatUUID(id, 4)
-}
-
-func formatUUID(id [16]byte, version byte) string {
-	id[6] = id[6]&0x0f | version<<4
-	id[8] = id[8]&0x3f | 0x80 // the variant of RFC 9562
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	return uuid.NewV4().String()
 }

@@ -103,13 +103,13 @@ func (r reporter) failedLater(err error) {
 func (r reporter) lostKey(status int, c *claim, from sender) {
 	r.logError(fmt.Sprintf("the request may have written, but it has lost its key. The key was "+
 		"settled too early, or lost in a failover, so check the request's rows: "+
-		"principal_id %s, key %s, %s", c.PrincipalID, c.Key, from.describe()))
+		"principal_id %s, key %s, %s", c.principalID(), c.key(), from.describe()))
 	r.event(Failed, status, "lost_key")
 }
 
 func (r reporter) unknownOutcome(status int, c *claim, from sender) {
 	r.logError(fmt.Sprintf("the request failed after it may have written, so it has an "+
 		"unknown outcome. Retries are refused until you release or resolve it: "+
-		"principal_id %s, key %s, %s", c.PrincipalID, c.Key, from.describe()))
+		"principal_id %s, key %s, %s", c.principalID(), c.key(), from.describe()))
 	r.event(Failed, status, outcomeUnknown)
 }

@@ -61,7 +61,7 @@ func (once *AtMostOnce) logEarlySuccess(a *attempt, hasContextEnded bool) {
 	if hasContextEnded {
 		a.report.warn(fmt.Sprintf("the request succeeded after its context had ended. If outer "+
 			"middleware has a transaction, retries may get a success that was rolled back: "+
-			"principal_id %s, key %s. %s", a.claim.PrincipalID, a.claim.Key, remedy))
+			"principal_id %s, key %s. %s", a.claim.principalID(), a.claim.key(), remedy))
 		return
 	}
 	once.adviceAboutWrap.Do(func() {

@@ -5,7 +5,6 @@ package idempotency
 
 import (
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -161,14 +160,4 @@ func standInHeaders(status int, headers http.Header, action string) http.Header 
 		}
 	}
 	return standIns
-}
-
-// textMember returns a string in the outermost object of a JSON body, or else "". A struct would
-// also match the name in another case.
-func textMember(body []byte, name string) (text string) {
-	var members map[string]json.RawMessage
-	if json.Unmarshal(body, &members) == nil {
-		_ = json.Unmarshal(members[name], &text)
-	}
-	return text
 }
