@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"runtime"
 	"time"
 )
 
@@ -52,11 +53,11 @@ func (s *store) longestKeyWait() time.Duration {
 // that is zero, TCP ends the connection if the server's host has been silent for too long. The
 // socket is nil unless it is pgx's.
 func awaitCommit(
-	socket net.Conn, probeAt time.Time, silence time.Duration, commit func() error,
+	socket func() net.Conn, probeAt time.Time, silence time.Duration, commit func() error,
 ) error {
 	if !probeAt.IsZero() {
 		stopProbing := make(chan func(), 1)
-		startProbing := func() { stopProbing <- probe(socket, silence) }
+		startProbing := func() { stopProbing <- probe(socket(), silence) }
 		timer := time.AfterFunc(time.Until(probeAt), startProbing)
 		defer func() {
 			if !timer.Stop() {
@@ -84,6 +85,7 @@ func (once *AtMostOnce) await(
 	once.running.Add(1)
 	go func() {
 		defer once.running.Add(-1)
+		growStack()
 		result := resultOfWork(work)
 		select {
 		case results <- result:
@@ -108,6 +110,15 @@ func (once *AtMostOnce) await(
 		close(abandoned)
 		return reply{}, errOutOfTime
 	}
+}
+
+// growStack gives a new goroutine the stack that a statement needs. Go would otherwise double the
+// stack several times inside the driver, and each time it has to adjust every frame.
+//
+//go:noinline
+func growStack() {
+	var frame [8 << 10]byte
+	runtime.KeepAlive(&frame)
 }
 
 type workResult struct {

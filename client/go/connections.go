@@ -127,7 +127,7 @@ func (c *connections) mayDiscardReadOnly() bool {
 }
 
 func queryAndCommit(connection *sql.Conn, statement string, arguments, columns []any) error {
-	socket := socketOf(driverConnectionOf(connection))
+	socket := socketFinderOf(connection)
 	return awaitCommit(socket, time.Now().Add(firstTimeout), silenceForKey, func() error {
 		row := connection.QueryRowContext(context.Background(), statement, arguments...)
 		return row.Scan(columns...)

@@ -8,7 +8,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"reflect"
@@ -30,11 +29,15 @@ func driverConnectionOf(connection *sql.Conn) (raw io.Closer) {
 }
 
 func isLibPq(raw any) bool {
-	return fmt.Sprintf("%T", raw) == "*pq.conn"
+	return hasType(raw, "*pq.conn")
 }
 
 func usesLibPq(pool *sql.DB) bool {
-	return fmt.Sprintf("%T", pool.Driver()) == "*pq.Driver"
+	return hasType(pool.Driver(), "*pq.Driver")
+}
+
+func hasType(value any, name string) bool {
+	return value != nil && reflect.TypeOf(value).String() == name
 }
 
 // socketOf returns nil unless raw belongs to pgx.
@@ -43,6 +46,13 @@ func socketOf(raw any) net.Conn {
 		return pgx.Conn()
 	}
 	return nil
+}
+
+// socketFinderOf postpones socketOf, because reflection is slow and only an overdue commit needs
+// the socket. The function that it returns is safe during a statement.
+func socketFinderOf(connection *sql.Conn) func() net.Conn {
+	raw := driverConnectionOf(connection)
+	return func() net.Conn { return socketOf(raw) }
 }
 
 // hasHostVanished reports whether TCP has given up on the connection.

@@ -19,9 +19,9 @@ type session struct {
 	exec             func(ctx context.Context, statement string) error
 	commit, rollback func(context.Context) error
 
-	socket    net.Conn // nil unless the driver is pgx
-	interrupt func()   // closes the socket, even during a statement
-	release   func()   // returns the connection, unless the end of the transaction does that
+	socket    func() net.Conn // returns nil unless the driver is pgx
+	interrupt func()          // closes the socket, even during a statement
+	release   func()          // returns the connection, unless the end of the transaction does that
 
 	values                context.Context // of the request
 	log                   logger
@@ -67,7 +67,7 @@ func beginSQL(
 		return nil, withAdviceAboutPool(err)
 	}
 	s := &session{values: values, log: from.log, usesLibPq: usesLibPq(pool)}
-	s.socket, s.interrupt = socketOf(driverConnectionOf(connection)), interrupterOf(connection)
+	s.socket, s.interrupt = socketFinderOf(connection), interrupterOf(connection)
 	s.release = func() {
 		if s.isDiscarded {
 			destroy(connection)
@@ -119,8 +119,10 @@ func beginPgx[Tx nativeTx[Row, Tag], Row nativeRow, Tag any](
 	} else if err != nil {
 		return nil, s.failureOf(err)
 	}
-	if s.socket = socketOf(tx); s.socket != nil {
-		s.interrupt = func() { _ = s.socket.Close() }
+	socket := socketOf(tx)
+	s.socket = func() net.Conn { return socket }
+	if socket != nil {
+		s.interrupt = func() { _ = socket.Close() }
 	}
 	s.tx, s.commit, s.rollback = tx, tx.Commit, tx.Rollback
 	s.queryRow = func(ctx context.Context, statement string, arguments ...any) nativeRow {
