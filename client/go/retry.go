@@ -57,11 +57,12 @@ func (s *store) timeoutOr(fallback time.Duration) time.Duration {
 func helpsNow(err error) bool {
 	failure, ok := errors.AsType[*databaseError](err)
 	return ok && failure.wasDiscarded ||
-		isConnectionLost(err) || hasState(err, "40001", "40P01", "55P03") || haveMoved(err)
+		isConnectionLost(err) || hasState(err, "40001", "40P01", "55P03") || haveMoved(err) ||
+		wasDeallocated(err)
 }
 
 func helpsLater(err error) bool {
-	return isConnectionLost(err) || errors.As(err, new(temporaryError)) ||
+	return isConnectionLost(err) || errors.As(err, new(temporaryError)) || wasDeallocated(err) ||
 		hasState(err, "40001", "40P01", "55P03", "25P03", "25P04", "25006", "IK001", "53", "57")
 }
 
@@ -73,6 +74,12 @@ func isBusy(err error) bool {
 // haveMoved reports whether our functions are no longer in the schema where they were.
 func haveMoved(err error) bool {
 	return hasState(err, "42883", "3F000")
+}
+
+// wasDeallocated reports that the session has lost a prepared statement, as through DISCARD ALL.
+// The statement has not run, and pgx prepares it again for the next try.
+func wasDeallocated(err error) bool {
+	return hasState(err, "26000")
 }
 
 func isConnectionLost(err error) bool {

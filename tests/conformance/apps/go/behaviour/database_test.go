@@ -131,3 +131,23 @@ func TestFunctionsAreFoundAgainInAnotherSchema(t *testing.T) {
 	must(s.keys.Exec("ALTER SCHEMA moved RENAME TO idempotency"))
 	expect(t, "replay", s.post("/", s.key, "").isReplay, true)
 }
+
+// pgx prepares our statements, and does not notice when a hook of the pool resets the session.
+func TestRequestSucceedsAfterTheSessionHasLostItsPreparedStatements(t *testing.T) {
+	for _, reset := range []string{"DEALLOCATE ALL", "DISCARD ALL"} {
+		t.Run(reset, func(t *testing.T) {
+			s := newShop(t, idempotency.Options{})
+			s.keys.SetMaxOpenConns(1)
+			s.serveWrapped(func(w http.ResponseWriter, r *http.Request) {
+				must(s.keys.Exec(reset))
+				created(w, r)
+			})
+			for _, key := range []string{s.key + "1", s.key + "2"} {
+				expect(t, "status", s.post("/", key, "").status, http.StatusCreated)
+				expect(t, "is replay", s.post("/", key, "").isReplay, true)
+			}
+			expect(t, "runs", s.runs.Load(), 2)
+			expect(t, "failures", len(s.events.with("failed")), 0)
+		})
+	}
+}
