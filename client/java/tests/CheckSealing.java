@@ -102,7 +102,7 @@ final class CheckSealing {
 
   private static void checkPrincipal(JSONObject vector) {
     var sender = new Sender(vector.getString("user"), vector.optString("tenant", null), true);
-    expect(new Opening(sender, "", "", List.of(), null).principal(), vector.get("principal"));
+    expect(new Opening(sender, "", "", null, null).principal(), vector.get("principal"));
   }
 
   private static void expect(boolean isTrue) {

@@ -14,7 +14,7 @@ final class CheckVectors {
       var vector = (JSONObject) item;
       var fingerprint = new Fingerprint(vector.getString("method"), vector.getString("path"), null);
       fingerprint.write(HexFormat.of().parseHex(vector.getString("body")));
-      if (!fingerprint.inHexadecimal().get(0).equals(vector.getString("sha256"))) {
+      if (!fingerprint.finish().current().equals(vector.getString("sha256"))) {
         throw new AssertionError("wrong fingerprint: " + vector.getString("name"));
       }
     }

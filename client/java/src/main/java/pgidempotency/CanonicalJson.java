@@ -5,7 +5,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.text.ParseException;
-import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -13,55 +12,46 @@ import java.util.Optional;
 /** Writes the canonical form of RFC 8785, exactly as idempotency_fingerprint() does. */
 final class CanonicalJson {
   private final StringBuilder out = new StringBuilder();
-  private int level;
-  private int depth;
+  private final boolean mayHaveRounded;
 
-  private CanonicalJson() {}
+  private CanonicalJson(Object value, boolean mayHaveRounded) {
+    this.mayHaveRounded = mayHaveRounded;
+    write(value);
+  }
 
   /** Returns nothing for a body that is not JSON, or has no canonical form. */
   static Optional<CanonicalJson> of(byte[] body) {
     try {
-      String text = UTF_8.newDecoder().decode(ByteBuffer.wrap(body)).toString();
-      var json = new CanonicalJson();
-      json.write(JsonParser.parse(text));
-      return Optional.of(json);
+      var parser = new JsonParser(UTF_8.newDecoder().decode(ByteBuffer.wrap(body)).toString());
+      Object value = parser.readDocument();
+      return Optional.of(
+          new CanonicalJson(value, parser.longestNumber() > LongNumbers.SAFE_DIGITS));
     } catch (CharacterCodingException | ParseException refused) {
       return Optional.empty();
     }
   }
 
-  String text() {
-    return out.toString();
+  byte[] bytes() {
+    return out.toString().getBytes(UTF_8);
   }
 
-  /** The deepest nesting of arrays and objects. */
-  int depth() {
-    return depth;
-  }
-
-  private void open(char bracket) {
-    out.append(bracket);
-    level++;
-    depth = Math.max(depth, level);
-  }
-
-  private void close(char bracket) {
-    out.append(bracket);
-    level--;
+  /** Whether a number is long enough to have lost digits. */
+  boolean mayHaveRounded() {
+    return mayHaveRounded;
   }
 
   private void write(Object value) {
     switch (value) {
       case Map<?, ?> members -> writeObject(members);
       case List<?> items -> writeArray(items);
-      case String text -> writeString(text);
+      case String text -> Json.appendQuoted(out, text);
       case Double number -> out.append(CanonicalNumber.of(number));
       case null, default -> out.append(value); // true, false or null
     }
   }
 
   private void writeObject(Map<?, ?> members) {
-    open('{');
+    out.append('{');
     String separator = "";
     for (var member : members.entrySet()) {
       out.append(separator);
@@ -70,39 +60,17 @@ final class CanonicalJson {
       write(member.getValue());
       separator = ",";
     }
-    close('}');
+    out.append('}');
   }
 
   private void writeArray(List<?> items) {
-    open('[');
+    out.append('[');
     String separator = "";
     for (Object item : items) {
       out.append(separator);
       write(item);
       separator = ",";
     }
-    close(']');
-  }
-
-  private void writeString(String text) {
-    out.append('"');
-    for (char letter : text.toCharArray()) {
-      switch (letter) {
-        case '"', '\\' -> out.append('\\').append(letter);
-        case '\b' -> out.append("\\b");
-        case '\f' -> out.append("\\f");
-        case '\n' -> out.append("\\n");
-        case '\r' -> out.append("\\r");
-        case '\t' -> out.append("\\t");
-        default -> {
-          if (letter < ' ') {
-            out.append("\\u").append(HexFormat.of().toHexDigits(letter));
-          } else {
-            out.append(letter);
-          }
-        }
-      }
-    }
-    out.append('"');
+    out.append(']');
   }
 }

@@ -8,8 +8,8 @@ final class CanonicalNumber {
   private CanonicalNumber() {}
 
   static String of(double value) {
-    if (value == 0) {
-      return "0";
+    if (value == (int) value) { // which includes -0
+      return Integer.toString((int) value);
     }
     if (value < 0) {
       return "-" + of(-value);

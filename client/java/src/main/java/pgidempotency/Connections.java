@@ -113,7 +113,11 @@ final class Connections {
       throw new SQLException("The connection is closed.", "08003");
     }
     int socketTimeout = connection.getNetworkTimeout();
-    connection.setNetworkTimeout(Runnable::run, patience.timeoutGiven(socketTimeout));
+    int timeout = patience.timeoutGiven(socketTimeout);
+    if (timeout == socketTimeout) {
+      return work.runOn(connection);
+    }
+    connection.setNetworkTimeout(Runnable::run, timeout);
     try {
       return work.runOn(connection);
     } finally {

@@ -90,7 +90,7 @@ final class Exchange {
     }
     List<String> lines = Collections.list(request.getHeaders(KEY_HEADER));
     String key = lines.isEmpty() ? null : String.join(",", lines);
-    var opening = new Opening(sender, key, action, fingerprint.inHexadecimal(), rules.ttl());
+    var opening = new Opening(sender, key, action, fingerprint.finish(), rules.ttl());
     Reply reply = attempt.claim(opening, !framework.marksInTransaction(request));
     if (reply.says("run")) {
       DerivedKey.attach(request, reply.claim());

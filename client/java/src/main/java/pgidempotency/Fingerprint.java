@@ -7,7 +7,6 @@ import java.io.OutputStream;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 import java.util.HexFormat;
-import java.util.List;
 import java.util.Locale;
 import java.util.Optional;
 
@@ -19,19 +18,17 @@ import java.util.Optional;
  */
 final class Fingerprint extends OutputStream {
   private static final int LONGEST_JSON = 1 << 20;
-  private static final int TOO_DEEP_FOR_SQL = 500;
 
   private final byte[] methodAndPath;
   private final String query;
   private final MessageDigest digest = sha256();
-  private final ByteArrayOutputStream shortBody = new ByteArrayOutputStream();
+  // Bytes wait here for as long as they can be JSON, and go straight to the digest afterwards.
+  private ByteArrayOutputStream possibleJson = new ByteArrayOutputStream();
   private long length;
-  private boolean hasFields;
 
   Fingerprint(String method, String path, String query) {
     this.query = query;
     methodAndPath = (method.toUpperCase(Locale.ROOT) + "\n" + path + "\n").getBytes(UTF_8);
-    digest.update(methodAndPath);
   }
 
   /** Covers a field of a form or an upload, before any bytes. */
@@ -40,7 +37,7 @@ final class Fingerprint extends OutputStream {
       String value = given == null ? "" : given; // Spring has null for a PUT's field without "="
       String line = name.length() + ":" + name + " " + value.length() + ":" + value + "\n";
       byte[] bytes = line.getBytes(UTF_8);
-      hasFields = true;
+      countAsBytes();
       write(bytes, 0, bytes.length);
     }
   }
@@ -52,10 +49,22 @@ final class Fingerprint extends OutputStream {
 
   @Override
   public void write(byte[] bytes, int offset, int count) {
-    digest.update(bytes, offset, count);
     length += count;
-    if (length <= LONGEST_JSON && !hasFields) {
-      shortBody.write(bytes, offset, count);
+    if (length > LONGEST_JSON) {
+      countAsBytes();
+    }
+    if (possibleJson == null) {
+      digest.update(bytes, offset, count);
+    } else {
+      possibleJson.write(bytes, offset, count);
+    }
+  }
+
+  private void countAsBytes() {
+    if (possibleJson != null) {
+      digest.update(methodAndPath);
+      digest.update(possibleJson.toByteArray());
+      possibleJson = null;
     }
   }
 
@@ -63,37 +72,39 @@ final class Fingerprint extends OutputStream {
     return length == 0;
   }
 
-  /** Returns the fingerprint, followed by an older one if a key can have that. Call it once. */
-  List<String> inHexadecimal() {
-    String ofBytes = endDigest();
-    boolean mayBeJson = length > 0 && length == shortBody.size();
-    Optional<CanonicalJson> json =
-        mayBeJson ? CanonicalJson.of(shortBody.toByteArray()) : Optional.empty();
+  /** Call it once, after the last write. */
+  Hash finish() {
+    if (possibleJson == null) {
+      return new Hash(endDigest());
+    }
+    byte[] body = possibleJson.toByteArray();
+    Optional<CanonicalJson> json = CanonicalJson.of(body);
     if (json.isEmpty()) {
-      return List.of(ofBytes);
+      return new Hash(hashOf(body));
     }
-    String ofJson = hashOf(json.get());
-    String sent = shortBody.toString(UTF_8);
+    // PostgreSQL has computed the fingerprint of some keys of formats 4 and 5. The SQL-only
+    // installation hashes the bytes of JSON that is too deep for its stack, or that has a character
+    // which the database's encoding lacks.
+    return new Hash(hashOfJson(json.get(), body), () -> hashOf(body));
+  }
+
+  private String hashOfJson(CanonicalJson json, byte[] body) {
+    String rounded = hashOf(json.bytes());
+    if (!json.mayHaveRounded()) {
+      return rounded;
+    }
+    String sent = new String(body, UTF_8);
     String quoted = LongNumbers.quote(sent);
-    if (!quoted.equals(sent)) {
-      CanonicalJson exact = CanonicalJson.of(quoted.getBytes(UTF_8)).orElseThrow();
-      ofJson = LongNumbers.join(ofJson, hashOf(exact));
+    if (quoted.equals(sent)) {
+      return rounded;
     }
-    return mayHaveCountedAsBytes(json.get()) ? List.of(ofJson, ofBytes) : List.of(ofJson);
+    CanonicalJson exact = CanonicalJson.of(quoted.getBytes(UTF_8)).orElseThrow();
+    return LongNumbers.join(rounded, hashOf(exact.bytes()));
   }
 
-  /**
-   * PostgreSQL has computed the fingerprint of some keys of formats 4 and 5. The SQL-only
-   * installation hashes the bytes of JSON that is too deep for its stack, or that has a character
-   * which the database's encoding lacks.
-   */
-  private static boolean mayHaveCountedAsBytes(CanonicalJson json) {
-    return json.depth() >= TOO_DEEP_FOR_SQL || json.text().chars().anyMatch(letter -> letter > 127);
-  }
-
-  private String hashOf(CanonicalJson json) {
+  private String hashOf(byte[] body) {
     digest.update(methodAndPath);
-    digest.update(json.text().getBytes(UTF_8));
+    digest.update(body);
     return endDigest();
   }
 

@@ -6,8 +6,6 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 
 /**
  * Reads the JSON that has a canonical form, so it refuses duplicate names, lone surrogates, numbers
@@ -16,75 +14,117 @@ import java.util.regex.Pattern;
  */
 final class JsonParser {
   private static final int MAX_DEPTH = 1000;
-  private static final Pattern NUMBER =
-      Pattern.compile("-?(?:0|[1-9]\\d*)(?:\\.\\d+)?(?:[eE][+-]?\\d+)?");
+  private static final char END = '\0'; // stands for the end of the text, and is valid nowhere
 
-  private final String text;
+  private final char[] text;
+  private final boolean allowsDuplicates;
   private int position;
+  private int longestNumber;
 
-  private JsonParser(String text) {
-    this.text = text;
+  JsonParser(String text) {
+    this(text, false);
+  }
+
+  private JsonParser(String text, boolean allowsDuplicates) {
+    this.text = text.toCharArray();
+    this.allowsDuplicates = allowsDuplicates;
   }
 
   /** Returns a Map that is sorted by UTF-16 code units, a List, String, Double, Boolean or null. */
   static Object parse(String text) throws ParseException {
-    var parser = new JsonParser(text);
-    Object value = parser.readValue(0);
-    parser.skipSpaces();
-    parser.require(parser.position == text.length());
+    return new JsonParser(text).readDocument();
+  }
+
+  /** Returns no members unless the text is an object. As in jsonb, the last duplicate counts. */
+  static Map<?, ?> membersOf(String text) {
+    try {
+      Object value = new JsonParser(text, true).readDocument();
+      return value instanceof Map<?, ?> members ? members : Map.of();
+    } catch (ParseException _) {
+      return Map.of();
+    }
+  }
+
+  /** Does the same as {@link #parse}. Call it once. */
+  Object readDocument() throws ParseException {
+    Object value = readValue(0);
+    skipSpaces();
+    require(position == text.length);
     return value;
   }
 
+  /** The characters of the longest number that has been read. */
+  int longestNumber() {
+    return longestNumber;
+  }
+
   private Object readValue(int depth) throws ParseException {
-    if (takes("\"")) {
-      return readString();
+    return switch (skipSpaces()) {
+      case '"' -> readString();
+      case '{' -> readObject(depth + 1);
+      case '[' -> readArray(depth + 1);
+      case 't' -> readWord("true", true);
+      case 'f' -> readWord("false", false);
+      case 'n' -> readWord("null", null);
+      default -> readNumber();
+    };
+  }
+
+  private Boolean readWord(String word, Boolean value) throws ParseException {
+    for (int index = 0; index < word.length(); index++) {
+      require(next() == word.charAt(index));
     }
-    if (takes("{")) {
-      return readObject(depth + 1);
-    }
-    if (takes("[")) {
-      return readArray(depth + 1);
-    }
-    if (takes("true")) {
-      return true;
-    }
-    if (takes("false")) {
-      return false;
-    }
-    return takes("null") ? null : readNumber();
+    return value;
   }
 
   private Map<String, Object> readObject(int depth) throws ParseException {
-    require(depth <= MAX_DEPTH);
+    require(depth <= MAX_DEPTH && takes('{'));
     var members = new TreeMap<String, Object>();
-    while (!takes("}")) {
-      require(members.isEmpty() || takes(","));
-      require(takes("\""));
+    while (!takes('}')) {
+      int count = members.size();
+      require(count == 0 || takes(','));
       String name = readString();
-      require(!members.containsKey(name));
-      require(takes(":"));
+      require(takes(':'));
       members.put(name, readValue(depth));
+      require(allowsDuplicates || members.size() > count);
     }
     return members;
   }
 
   private List<Object> readArray(int depth) throws ParseException {
-    require(depth <= MAX_DEPTH);
+    require(depth <= MAX_DEPTH && takes('['));
     var items = new ArrayList<Object>();
-    while (!takes("]")) {
-      require(items.isEmpty() || takes(","));
+    while (!takes(']')) {
+      require(items.isEmpty() || takes(','));
       items.add(readValue(depth));
     }
     return items;
   }
 
   private String readString() throws ParseException {
-    var string = new StringBuilder();
+    require(takes('"'));
+    int start = position;
+    while (standsForItself(peek())) {
+      position++;
+    }
+    var plain = new String(text, start, position - start);
+    return skips('"') ? plain : readRestOfString(new StringBuilder(plain));
+  }
+
+  private static boolean standsForItself(char letter) {
+    return letter >= ' ' && letter < Character.MIN_SURROGATE && letter != '"' && letter != '\\';
+  }
+
+  private String readRestOfString(StringBuilder string) throws ParseException {
+    boolean needsLowSurrogate = false;
     for (char letter = next(); letter != '"'; letter = next()) {
       require(letter >= ' ');
-      string.append(letter == '\\' ? readEscape() : letter);
+      char unit = letter == '\\' ? readEscape() : letter;
+      require(Character.isLowSurrogate(unit) == needsLowSurrogate);
+      needsLowSurrogate = Character.isHighSurrogate(unit);
+      string.append(unit);
     }
-    require(string.codePoints().noneMatch(code -> Character.getType(code) == Character.SURROGATE));
+    require(!needsLowSurrogate);
     return string.toString();
   }
 
@@ -103,41 +143,71 @@ final class JsonParser {
   }
 
   private char readCodeUnit() throws ParseException {
-    int start = position;
-    while (position < start + 4) {
-      require(HexFormat.isHexDigit(next()));
+    int unit = 0;
+    for (int count = 0; count < 4; count++) {
+      char digit = next();
+      require(HexFormat.isHexDigit(digit));
+      unit = 16 * unit + HexFormat.fromHexDigit(digit);
     }
-    return (char) HexFormat.fromHexDigits(text, start, position);
+    return (char) unit;
   }
 
   private Double readNumber() throws ParseException {
-    Matcher number = NUMBER.matcher(text).region(position, text.length());
-    require(number.lookingAt());
-    position = number.end();
-    double value = Double.parseDouble(number.group());
+    int start = position;
+    skips('-');
+    require(skips('0') || skipsDigits());
+    require(!skips('.') || skipsDigits());
+    if (skips('e') || skips('E')) {
+      if (!skips('+')) {
+        skips('-');
+      }
+      require(skipsDigits());
+    }
+    longestNumber = Math.max(longestNumber, position - start);
+    double value = Double.parseDouble(new String(text, start, position - start));
     require(Double.isFinite(value));
     return value;
   }
 
+  private boolean skipsDigits() {
+    int start = position;
+    while (peek() >= '0' && peek() <= '9') {
+      position++;
+    }
+    return position > start;
+  }
+
   /** Skips spaces, and then the token if it comes next. */
-  private boolean takes(String token) {
+  private boolean takes(char token) {
     skipSpaces();
-    if (!text.startsWith(token, position)) {
+    return skips(token);
+  }
+
+  private boolean skips(char letter) {
+    if (peek() != letter) {
       return false;
     }
-    position += token.length();
+    position++;
     return true;
   }
 
-  private void skipSpaces() {
-    while (position < text.length() && " \t\r\n".indexOf(text.charAt(position)) >= 0) {
+  /** Returns the character after the spaces. */
+  private char skipSpaces() {
+    char letter = peek();
+    while (letter == ' ' || letter == '\t' || letter == '\r' || letter == '\n') {
       position++;
+      letter = peek();
     }
+    return letter;
+  }
+
+  private char peek() {
+    return position < text.length ? text[position] : END;
   }
 
   private char next() throws ParseException {
-    require(position < text.length());
-    return text.charAt(position++);
+    require(position < text.length);
+    return text[position++];
   }
 
   private void require(boolean isValid) throws ParseException {

@@ -8,7 +8,7 @@ import java.util.regex.Pattern;
  * 1790000000000000002 have different fingerprints.
  */
 final class LongNumbers {
-  private static final int SAFE_DIGITS = 15;
+  static final int SAFE_DIGITS = 15;
   private static final String MARKER = "ff494b4e";
   private static final Pattern STRING_OR_NUMBER =
       Pattern.compile("\"(?:[^\"\\\\]++|\\\\.)*+\"|-?[0-9][0-9.eE+-]*+");

@@ -2,21 +2,20 @@ package pgidempotency;
 
 import java.time.Duration;
 import java.util.HashMap;
-import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.regex.Pattern;
 
 /**
  * What idempotency_open learns about a request. The key is null if a required one is missing, and
- * the ttl is null for the default. The current hash comes before older ones. Only {@link Sealing}
- * passes hashes on.
+ * the ttl is null for the default. Only {@link Sealing} passes the hash on.
  */
-record Opening(Sender sender, String key, String action, List<String> hashes, Duration ttl) {
+record Opening(Sender sender, String key, String action, Hash hash, Duration ttl) {
   // PostgreSQL refuses an empty tenant, so our libraries send idempotency_key('user', '') instead.
   private static final String EMPTY_TENANT = "8857d89a-4c67-8833-8231-d186f68b3e63";
   private static final Pattern UUID_TEXT =
       Pattern.compile("\\p{XDigit}{8}(-\\p{XDigit}{4}){3}-\\p{XDigit}{12}");
+  private static final Pattern BEYOND_ASCII = Pattern.compile("\\P{ASCII}");
 
   static boolean isUuid(String text) {
     return UUID_TEXT.matcher(text).matches();
@@ -25,11 +24,12 @@ record Opening(Sender sender, String key, String action, List<String> hashes, Du
   /** The principal that PostgreSQL derives from the user and the tenant. */
   String principal() {
     String user = Json.withoutNul(sender.user());
-    String id = isUuid(user) ? user.toLowerCase(Locale.ROOT) : user;
+    boolean isUuid = isUuid(user);
+    String id = isUuid ? user.toLowerCase(Locale.ROOT) : user;
     if (sender.tenant() != null) {
       return DerivedKey.derive("user", Json.withoutNul(tenant()), id).toString();
     }
-    return isUuid(user) ? id : DerivedKey.derive("user", id).toString();
+    return isUuid ? id : DerivedKey.derive("user", id).toString();
   }
 
   private String tenant() {
@@ -47,7 +47,7 @@ record Opening(Sender sender, String key, String action, List<String> hashes, Du
       members.put("tenant", tenant());
     }
     if (key != null) {
-      members.put("key", key.replaceAll("\\P{ASCII}", "\ufffd"));
+      members.put("key", BEYOND_ASCII.matcher(key).replaceAll("\ufffd"));
     }
     members.put("existing_handler", true);
     members.put("action", action);

@@ -2,7 +2,6 @@ package pgidempotency;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import java.text.ParseException;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -58,16 +57,19 @@ record Outcome(
   /** The members of a JSON body of up to 1 MiB. Any other body has none. */
   Map<?, ?> document() {
     boolean mayBeJson = contentType().isEmpty() || contentType().contains("json");
-    if (!mayBeJson || body.length == 0 || body.length > LONGEST_JSON) {
+    if (!mayBeJson || body.length > LONGEST_JSON || !beginsLikeObject()) {
       return Map.of();
     }
-    try {
-      return JsonParser.parse(new String(body, UTF_8)) instanceof Map<?, ?> members
-          ? members
-          : Map.of();
-    } catch (ParseException _) {
-      return Map.of();
+    return JsonParser.membersOf(new String(body, UTF_8));
+  }
+
+  private boolean beginsLikeObject() {
+    for (byte letter : body) {
+      if (!Character.isWhitespace(letter)) {
+        return letter == '{';
+      }
     }
+    return false;
   }
 
   /** The headers that we add to a stored response. */

@@ -31,7 +31,23 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
    * The proof that an attempt holds a key. With "send", it has only the fingerprint of a row that
    * has another secret, or nothing.
    */
-  record Claim(String json, String principalId, String key, String fingerprint) {}
+  record Claim(String json) {
+    String principalId() {
+      return member("principal_id");
+    }
+
+    String key() {
+      return member("key");
+    }
+
+    String fingerprint() {
+      return member("fingerprint");
+    }
+
+    private String member(String name) {
+      return json == null ? null : (String) JsonParser.membersOf(json).get(name);
+    }
+  }
 
   /** Leaves the handler's response as it is, except for the headers that its replays get too. */
   static Reply stored(Outcome outcome) {
@@ -118,7 +134,10 @@ record Reply(String next, int status, Map<String, String> headers, byte[] body, 
   }
 
   private String member(String name) {
-    String json = body == null ? "" : new String(body, UTF_8);
+    if (body == null) {
+      return "";
+    }
+    String json = new String(body, UTF_8);
     Matcher member = Pattern.compile("\"" + name + "\": *\"?(\\w+)").matcher(json);
     return member.find() ? member.group(1) : "";
   }

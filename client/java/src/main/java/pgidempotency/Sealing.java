@@ -30,7 +30,7 @@ final class Sealing {
   private final Opening opening;
   private final String owner;
   private SealingSecret secret;
-  private List<String> fingerprints; // the current one comes before older ones
+  private String fingerprint; // what idempotency_open gets
 
   Sealing(Secrets secrets, Store store, Events events, Opening opening) {
     this.secrets = secrets;
@@ -38,14 +38,13 @@ final class Sealing {
     this.events = events;
     this.opening = opening;
     owner = opening.principal();
-    secret = secrets.first();
-    fingerprints = keyedWith(secret);
+    use(secrets.first());
   }
 
   /** Opens the key, and again if its row has another of our secrets. The reply is unsealed. */
   Reply open(Map<String, Object> request) throws Failure {
     for (int adoptions = 0; ; adoptions++) {
-      Reply reply = store.open(withFingerprints(request));
+      Reply reply = store.open(withFingerprint(request));
       if (!reply.says("send")) {
         return reply;
       }
@@ -72,35 +71,35 @@ final class Sealing {
       byte[] onlyCode = "{\"code\":\"%s\"}".formatted(IN_PROGRESS).getBytes(UTF_8);
       return outcome.with(standIns, onlyCode, null);
     }
-    var row = new Row(owner, fingerprints.getFirst(), outcome.status());
+    var row = new Row(owner, fingerprint, outcome.status());
     byte[] sealed = secret.seal(row, new Content(outcome.replayedHeaders(), outcome.body()));
     String id = document.get("id") instanceof String text && Opening.isUuid(text) ? text : null;
     return outcome.with(standIns, sealed, id);
   }
 
-  private Map<String, Object> withFingerprints(Map<String, Object> request) {
+  private Map<String, Object> withFingerprint(Map<String, Object> request) {
     var members = new HashMap<>(request);
     members.put("sealed", true);
-    members.put("fingerprint", fingerprints.getFirst());
-    if (fingerprints.size() > 1) {
-      members.put("older_fingerprints", fingerprints.subList(1, fingerprints.size()));
-    }
+    members.put("fingerprint", fingerprint);
     return members;
   }
 
   /** Goes on under the secret of a stored fingerprint. Returns false if we lack that secret. */
   private boolean adopt(String stored) {
     Optional<String> label = SealingSecret.labelOf(HexFormat.of().parseHex(stored));
-    Optional<SealingSecret> found =
-        label.isPresent() ? find(label.get()) : Optional.of(secrets.first());
-    if (found.isEmpty()) {
-      return false;
+    if (label.isEmpty()) { // a plain hash reaches PostgreSQL only for a key that has one already
+      secret = secrets.first();
+      fingerprint = opening.hash().closestTo(stored);
+      return true;
     }
-    secret = found.get();
-    // A plain hash reaches PostgreSQL only here, where the key has a plain one already.
-    List<String> candidates = label.isPresent() ? keyedWith(secret) : opening.hashes();
-    fingerprints = List.of(candidates.contains(stored) ? stored : candidates.getFirst());
-    return true;
+    Optional<SealingSecret> found = find(label.get());
+    found.ifPresent(this::use);
+    return found.isPresent();
+  }
+
+  private void use(SealingSecret chosen) {
+    secret = chosen;
+    fingerprint = chosen.fingerprint(owner, opening.hash().current());
   }
 
   private Optional<SealingSecret> find(String label) {
@@ -109,10 +108,6 @@ final class Sealing {
       events.unknownLabel(label);
     }
     return found;
-  }
-
-  private List<String> keyedWith(SealingSecret chosen) {
-    return opening.hashes().stream().map(hash -> chosen.fingerprint(owner, hash)).toList();
   }
 
   /** Problems and plain rows stay as they are. A row that cannot be unsealed becomes a 409. */
@@ -124,13 +119,10 @@ final class Sealing {
       }
       return reply;
     }
-    Optional<SealingSecret> found = find(label.get());
-    for (String fingerprint : fingerprints) {
-      var row = new Row(owner, fingerprint, reply.status());
-      Optional<Content> content = found.flatMap(chosen -> chosen.unseal(row, reply.body()));
-      if (content.isPresent()) {
-        return replayOf(content.get(), reply);
-      }
+    var row = new Row(owner, fingerprint, reply.status());
+    Optional<Content> content = find(label.get()).flatMap(found -> found.unseal(row, reply.body()));
+    if (content.isPresent()) {
+      return replayOf(content.get(), reply);
     }
     events.unreadableRow();
     return Reply.otherSecret(store.errorUrl());

@@ -9,18 +9,24 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
 import pgidempotency.Connections.Patience;
 
 /** The SQL calls. Outside of a transaction, each commits by itself, and is safe to repeat. */
 final class Store {
   private static final String FIND_SCHEMA = Installation.queryFor("idempotency_open");
-  private static final String SELECT_REPLY =
-      """
-      SELECT next, status, body, claim, claim ->> 'principal_id' AS principal_id,
-        claim ->> 'key' AS key, claim ->> 'fingerprint' AS fingerprint,
-        ARRAY(SELECT ARRAY[key, value] FROM json_each_text(headers) WHERE value <> '') AS headers
-      FROM
-      """;
+  private static final String SELECT_REPLY = "SELECT next, status, headers, body, claim FROM ";
+  private static final String OPEN = SELECT_REPLY + "%s.idempotency_open(?::jsonb)";
+  // As part of an argument, the setting comes before the call, and needs no round trip.
+  private static final String CLOSE =
+      SELECT_REPLY
+          + """
+          %s.idempotency_close(
+            CASE WHEN set_config('lock_timeout',
+              coalesce(nullif(current_setting('lock_timeout'), '0'), ?::text), true) IS NOT NULL
+            THEN ?::json END,
+            ?::jsonb, ?::bytea)
+          """;
   // Marks even if a transaction has written only to bookkeeping_tables, because it may write more.
   private static final String MARK =
       """
@@ -57,8 +63,7 @@ final class Store {
   }
 
   Reply open(Map<String, Object> request) throws Failure {
-    String sql = SELECT_REPLY + "%s.idempotency_open(?::jsonb)";
-    return call(forWrite(keyWait()), sql, Store::replyIn, Json.of(request));
+    return call(forWrite(keyWait()), OPEN, Store::replyIn, Json.of(request));
   }
 
   /** Unless always is set, a transaction that has not written does not mark the key. */
@@ -89,21 +94,13 @@ final class Store {
   }
 
   Reply close(Reply.Claim claim, Map<String, Object> response, byte[] body) throws Failure {
-    // As part of an argument, the setting comes before the call, and needs no round trip.
-    String sql =
-        """
-        %s.idempotency_close(
-          (SELECT ?::json FROM set_config('lock_timeout',
-            coalesce(nullif(current_setting('lock_timeout'), '0'), ?::text), true)),
-          ?::jsonb, ?::bytea)
-        """;
     Connections.Work<Integer> lockTimeout = this::lockTimeoutOfClose;
     return call(
         forWrite(Duration.ZERO),
-        SELECT_REPLY + sql,
+        CLOSE,
         Store::replyIn,
-        claim.json(),
         lockTimeout,
+        claim.json(),
         Json.of(response),
         body);
   }
@@ -142,19 +139,22 @@ final class Store {
   }
 
   private static Reply replyIn(ResultSet row) throws SQLException {
-    var headers = new TreeMap<String, String>(String.CASE_INSENSITIVE_ORDER);
-    for (Object header : (Object[]) row.getArray("headers").getArray()) {
-      String[] nameAndValue = (String[]) header;
-      headers.put(nameAndValue[0], nameAndValue[1].replaceAll("[\r\n]", " "));
-    }
-    var claim =
-        new Reply.Claim(
-            row.getString("claim"),
-            row.getString("principal_id"),
-            row.getString("key"),
-            row.getString("fingerprint"));
+    var claim = new Reply.Claim(row.getString(5));
     return new Reply(
-        row.getString("next"), row.getInt("status"), headers, row.getBytes("body"), claim);
+        row.getString(1), row.getInt(2), headersIn(row.getString(3)), row.getBytes(4), claim);
+  }
+
+  private static Map<String, String> headersIn(String json) {
+    var headers = new TreeMap<String, String>(String.CASE_INSENSITIVE_ORDER);
+    if (json != null) {
+      JsonParser.membersOf(json)
+          .forEach((name, value) -> {
+            if (value instanceof String text && !text.isEmpty()) {
+              headers.put((String) name, text.replace('\r', ' ').replace('\n', ' '));
+            }
+          });
+    }
+    return headers;
   }
 
   /** Runs a statement in which %s stands for the schema of our functions. */
@@ -176,7 +176,7 @@ final class Store {
       Found known, Patience patience, String sql, RowReader<T> reader, Object... values)
       throws Failure {
     try {
-      return query(patience, sql.formatted(known.schema()), reader, values);
+      return query(patience, known.qualify(sql), reader, values);
     } catch (Failure failure) {
       if (failure.is("42883|3F000")) { // the functions have been moved or dropped
         cache.installation = null;
@@ -196,7 +196,8 @@ final class Store {
                     row.getString("function"),
                     row.getString("schema"),
                     row.getBoolean("is_usable"),
-                    row.getString("role")));
+                    row.getString("role"),
+                    new ConcurrentHashMap<>()));
     if (found == null) {
       throw new Failure("The database has no function idempotency_open. Install pg_idempotency.");
     }
@@ -287,5 +288,15 @@ final class Store {
     T read(ResultSet row) throws SQLException;
   }
 
-  private record Found(String function, String schema, boolean isUsable, String role) {}
+  private record Found(
+      String function,
+      String schema,
+      boolean isUsable,
+      String role,
+      Map<String, String> statements) {
+    /** Returns the same string each time, so that the driver finds it quickly in its own cache. */
+    String qualify(String sql) {
+      return statements.computeIfAbsent(sql, _ -> sql.formatted(schema));
+    }
+  }
 }
