@@ -23,6 +23,21 @@ def total_of(dump: Path | str) -> int:
     return int(re.findall(r"^(?:totals|summary): (\d+)", counts, re.MULTILINE)[0])
 
 
+def total_in_library(dump: Path, file_name: str) -> int:
+    """The instructions in the code of this shared library, without the functions that it calls."""
+    names: dict[str, str] = {}  # a number stands for each name after its first use
+    total, is_inside, is_call = 0, False, False
+    for line in dump.read_text().splitlines():
+        if found := re.fullmatch(r"(c?ob)=\((\d+)\) ?(.*)", line):
+            name = names.setdefault(found[2], found[3])
+            if found[1] == "ob":
+                is_inside = Path(name).name == file_name
+        elif is_inside and not is_call and (found := re.fullmatch(r"[\d+*-]\S* (\d+)", line)):
+            total += int(found[1])
+        is_call = line.startswith("calls=")
+    return total
+
+
 def wrapper_for(folder: Path) -> list[str]:
     """The command that runs a program so that count() can measure it. Until then it is faster."""
     options = ["--instr-atstart=no", "--trace-children=yes", "--fair-sched=yes"]
@@ -65,6 +80,9 @@ def counted_server(folder: Path, prepare: Callable[[Server], None]) -> Iterator[
         options = [part for setting in SETTINGS for part in ("-c", setting)]
         with (folder / "log").open("a") as log:
             server = subprocess.Popen([CLUSTER, "as", folder, *command, *options], stderr=log)
+        # Callgrind writes into the folder as the server ends, so wait for that before removing it.
+        stack.callback(server.wait)
+        stack.callback(output_of, CLUSTER, "as", folder, programs / "pg_ctl", "-D", data, "stop")
         wait = Wait("the server has started")
         is_ready = ["pg_isready", "--quiet", f"--host={folder}", "--port=5432"]
         while subprocess.call(is_ready) != 0:

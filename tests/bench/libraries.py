@@ -41,7 +41,19 @@ class Lengths(NamedTuple):
 
 USUAL_LENGTHS = Lengths(30, 20)
 # These compile a function only after many calls, and collect their garbage in large steps.
-LENGTHS = {"Express": Lengths(2500, 150), "Go": Lengths(100, 100)}
+LENGTHS = {"Express": Lengths(2500, 150), "Go": Lengths(100, 400), "Java": Lengths(600, 60)}
+VARIABLES = {
+    # With several processors, idle threads spin. Callgrind fails at the signals that preempt.
+    "Go": {"GOMAXPROCS": "1", "GODEBUG": "asyncpreemptoff=1"},
+    "Java": {
+        # Only the quick compiler runs, because the optimizing one would take many minutes. So
+        # AES and SHA-256 are plain Java, and count far more than in production. The heap is large
+        # enough to need no collection.
+        "JDK_JAVA_OPTIONS": "-XX:TieredStopAtLevel=1 -Xbatch -XX:+UseSerialGC -Xmn256m",
+        # Compiled code tests for null by a fault, whose handler needs exact registers.
+        "VALGRIND_OPTS": "--px-default=allregs-at-mem-access --px-file-backed=sp-at-mem-access",
+    },
+}
 
 
 class Count(NamedTuple):
@@ -70,6 +82,7 @@ class Counter:
                     *(variant.library, variant.way, database),
                     has_proxy=False,
                     connections=1,
+                    variables=VARIABLES.get(variant.library),
                     wrapper=wrapper,
                     programs=OPTIMIZED_BUILD,
                 )
@@ -89,6 +102,8 @@ class Counter:
                 place = f"session_{number}" if number else "service"
                 shutil.copy(dump, self.profiles / re.sub(r"\W+", "_", f"{title} {place}"))
         own, *others = (callgrind.total_of(dump) / lengths.counted for dump in dumps)
+        # The JVM compiles a few more methods at times of its own, which would add up to a quarter.
+        own -= callgrind.total_in_library(dumps[0], "libjvm.so") / lengths.counted
         return Count(own, sum(others))
 
 

@@ -1,6 +1,6 @@
 """Starts the services in apps/.
 
-Each has the routes POST /transaction/HANDLER and, except in C++, Go and FastAPI,
+Each has the routes POST /transaction/HANDLER and, except in C++, Go, Java and FastAPI,
 /autocommit/HANDLER. It gets these variables, and those of libpq:
 
     LIBRARY      a name of command_of(), which chooses the driver
@@ -16,6 +16,7 @@ import functools
 import json
 import os
 import re
+import shutil
 import statistics
 import subprocess
 import sys
@@ -37,6 +38,7 @@ APPS = ROOT / "tests/bench/apps"
 BUILD = ROOT / os.environ.get("BUILD", "build")
 OPTIMIZED_BUILD = BUILD / "optimized"  # the tests compile C++ without optimization
 GO_SERVICE = BUILD / "tests/bench_service_go"
+JAVA_SERVICE = BUILD / "tests/bench_service_java"
 NO_KEY = "no key"
 
 
@@ -49,6 +51,7 @@ def command_of(library: str, connections: int, python: str, programs: Path) -> l
         "libpq": [f"{programs}/tests/bench_service", "libpq"],
         "libpqxx": [f"{programs}/tests/bench_service", "libpqxx"],
         "Go": [str(GO_SERVICE)],
+        "Java": ["java", "-cp", f"{JAVA_SERVICE}:{JAVA_SERVICE}/*", "BenchService"],
         "Express": express,
         "postgres.js": express,
         "Django": django,
@@ -73,10 +76,20 @@ def build_go_service() -> None:
     go("build", "-o", GO_SERVICE, APPS / "service.go")
 
 
+def build_java_service() -> None:
+    """The conformance tests' build has our package, the container, the pool and the driver."""
+    shutil.rmtree(JAVA_SERVICE, ignore_errors=True)
+    output_of("tests/conformance/apps/java/build.sh", JAVA_SERVICE)
+    options = ["-Xlint:all", "-Werror", "-d", f"{JAVA_SERVICE}", "-cp", f"{JAVA_SERVICE}/*"]
+    output_of("javac", *options, APPS / "BenchService.java")
+
+
 def build_service(library: str) -> None:
     """Compiles it, if its language needs that. Those in C++ go into OPTIMIZED_BUILD."""
     if library == "Go":
         build_go_service()
+    elif library == "Java":
+        build_java_service()
     elif library in ("libpq", "libpqxx"):
         options = [f"BUILD={OPTIMIZED_BUILD}", "BUILD_TYPE=", "TESTS=ON", "TARGET=bench_service"]
         output_of("make", "library", *options)
@@ -157,9 +170,12 @@ def running_service(
     """
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        proxy = None
-        if has_proxy:
-            proxy = Proxy(str(database.host), 5432, folder=str(folder))
+        proxy, host = None, str(database.host)
+        if library == "Java":  # JDBC has no Unix sockets, and our servers have nothing else
+            proxy, host = Proxy(host, 5432), "127.0.0.1"
+        elif has_proxy:
+            proxy, host = Proxy(host, 5432, folder=str(folder)), str(folder)
+        if proxy:
             stack.callback(proxy.close)
         handlers = folder / "handlers.json"
         handlers.write_text(json.dumps([dataclasses.asdict(one) for one in workload.HANDLERS]))
@@ -171,8 +187,8 @@ def running_service(
             "WAY": way,
             "HANDLERS": str(handlers),
             "CONNECTIONS": str(connections),
-            "PGHOST": str(folder if proxy else database.host),
-            "PGPORT": "5432",
+            "PGHOST": host,
+            "PGPORT": str(proxy.port if proxy else 5432),
             "PGUSER": "service",
             "PGDATABASE": database.name,
             "NODE_ENV": "production",

@@ -111,6 +111,7 @@ COUNTED = {
     "`AtMostOnce`": MARKS_FIRST,
     "libpqxx": replace(LIBPQXX, way=OWN),
     "Go": GO_MARKS_FIRST,
+    "Java": Variant("Java", "AtMostOnce", "transaction"),
     "Express": replace(EXPRESS, way=OWN),
     "Django": replace(DJANGO, way=OWN),
     "FastAPI": replace(FASTAPI, way=OWN),

@@ -18,4 +18,4 @@ if [ ! -e "$jar" ]; then
 fi
 mode=(--dry-run --set-exit-if-changed)
 [ "${1:-}" != --write ] || mode=(--replace)
-find client/java tests/conformance/apps/java -name '*.java' -exec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -jar "$jar" "${mode[@]}" {} +
+find client/java tests/conformance/apps/java tests/bench/apps -name '*.java' -exec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -jar "$jar" "${mode[@]}" {} +
