@@ -41,7 +41,7 @@ class Lengths(NamedTuple):
 
 USUAL_LENGTHS = Lengths(30, 20)
 # These compile a function only after many calls, and collect their garbage in large steps.
-LENGTHS = {"Express": Lengths(2500, 150), "Go": Lengths(100, 400), "Java": Lengths(600, 60)}
+LENGTHS = {"Express": Lengths(2500, 150), "Go": Lengths(100, 400), "Java": Lengths(500, 400)}
 VARIABLES = {
     # With several processors, idle threads spin. Callgrind fails at the signals that preempt.
     "Go": {"GOMAXPROCS": "1", "GODEBUG": "asyncpreemptoff=1"},
