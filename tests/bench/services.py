@@ -1,6 +1,6 @@
 """Starts the services in apps/.
 
-Each has the routes POST /transaction/HANDLER and, except in C++, Go, Java and FastAPI,
+Each has the routes POST /transaction/HANDLER and, except in C++, Go, Java, Flask and FastAPI,
 /autocommit/HANDLER. It gets these variables, and those of libpq:
 
     LIBRARY      a name of command_of(), which chooses the driver
@@ -45,7 +45,8 @@ NO_KEY = "no key"
 def command_of(library: str, connections: int, python: str, programs: Path) -> list[str]:
     gunicorn = [python, "-m", "gunicorn", "--bind=127.0.0.1:0", "--keep-alive=120"]
     gunicorn.append("--no-control-socket")
-    django = [*gunicorn, "--worker-class=gthread", f"--threads={connections}", "bench_django"]
+    wsgi = [*gunicorn, "--worker-class=gthread", f"--threads={connections}"]
+    django = [*wsgi, "bench_django"]
     express = ["node", f"{APPS}/express.cjs"]
     return {
         "libpq": [f"{programs}/tests/bench_service", "libpq"],
@@ -56,7 +57,9 @@ def command_of(library: str, connections: int, python: str, programs: Path) -> l
         "postgres.js": express,
         "Django": django,
         "Django with psycopg 2": django,
+        "Django with nothing prepared": django,
         "psycopg": django,
+        "Flask": [*wsgi, "bench_flask"],
         "FastAPI": [*gunicorn, "--worker-class=uvicorn.workers.UvicornWorker", "bench_fastapi:app"],
         "Rails": [
             *("puma", "--bind=tcp://127.0.0.1:0", "--environment=production"),

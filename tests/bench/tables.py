@@ -114,6 +114,8 @@ COUNTED = {
     "Java": Variant("Java", "AtMostOnce", "transaction"),
     "Express": replace(EXPRESS, way=OWN),
     "Django": replace(DJANGO, way=OWN),
+    "Django with nothing prepared": Variant("Django with nothing prepared", OWN),
+    "Flask": Variant("Flask", OWN, "transaction"),
     "FastAPI": replace(FASTAPI, way=OWN),
     "Rails": replace(RAILS, way=OWN),
 }

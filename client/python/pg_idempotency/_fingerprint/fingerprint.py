@@ -1,9 +1,9 @@
 """The fingerprint, which tells a retry from a new request. docs/fingerprint.md defines it."""
 
-import collections
 import contextlib
 import dataclasses
 import hashlib
+import operator
 import re
 from collections.abc import Iterable, Sequence
 from typing import BinaryIO
@@ -208,21 +208,29 @@ def steps_of(pointer: str) -> list[str]:
 
 def _lines_of(form: Form, ignored: list[list[str]]) -> bytes:
     ignored = ignored + [steps_of(pointer) for pointer in IGNORED_IN_FORMS]
-    fields = [(field.name, [field.value]) for field in form.fields]
-    files = [(file.name, [_base_name(file.file_name), file.sha256.encode()]) for file in form.files]
+    first_steps = {_bytes_of(steps[0]) for steps in ignored}  # they rule out most names quickly
+    fields = [(name, b"%d:%b" % (len(value), value)) for name, value in form.fields]
+    files = [(file.name, _items_of(file)) for file in form.files]
     lines = []
     for kind, parts in (b"field", fields), (b"file", files):
         names = _numbered([_unescaped(name) for name, _ in parts])
-        rows = [[name, *items] for name, (_, items) in zip(names, parts)]
-        for row in sorted(rows, key=lambda row: row[0]):
-            if not _is_ignored(row[0], ignored):
-                lines.append(b" ".join([kind, *(b"%d:%b" % (len(item), item) for item in row)]))
-    return b"".join(line + b"\n" for line in lines)
+        for name, (_, items) in sorted(zip(names, parts), key=operator.itemgetter(0)):
+            first_step = name.partition(b"[")[0].replace(b"]", b"")
+            may_be_ignored = first_step in first_steps or b"*" in first_steps
+            if not (may_be_ignored and _is_ignored(name, ignored)):
+                lines.append(b"%b %d:%b %b\n" % (kind, len(name), name, items))
+    return b"".join(lines)
+
+
+def _items_of(file: File) -> bytes:
+    items = _base_name(file.file_name), file.sha256.encode()
+    return b" ".join(b"%d:%b" % (len(item), item) for item in items)
 
 
 def _unescaped(name: bytes) -> bytes:
-    for escape, character in ESCAPES_OF_BROWSERS.items():
-        name = name.replace(escape, character)
+    if b"%" in name:
+        for escape, character in ESCAPES_OF_BROWSERS.items():
+            name = name.replace(escape, character)
     return name
 
 
@@ -232,13 +240,13 @@ def _base_name(file_name: bytes) -> bytes:
 
 def _numbered(names: list[bytes]) -> list[bytes]:
     """Makes tags, tags[] and tags[0] the same name."""
-    earlier: collections.Counter[bytes] = collections.Counter()
+    earlier: dict[bytes, int] = {}
     numbered = []
     for name in names:
         stem, brackets, rest = name.partition(b"[]")
         if brackets or not ENDS_WITH_INDEX.search(name):
-            name = b"%b[%d]%b" % (stem, earlier[stem], rest)
-            earlier[stem] += 1
+            index = earlier.get(stem, 0)
+            name, earlier[stem] = b"%b[%d]%b" % (stem, index, rest), index + 1
         numbered.append(name)
     return numbered
 

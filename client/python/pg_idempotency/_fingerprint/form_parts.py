@@ -1,5 +1,6 @@
 """Reads the fields and files of a form from its bytes, as docs/fingerprint.md says."""
 
+import codecs
 import contextlib
 import hashlib
 import itertools
@@ -7,7 +8,6 @@ import re
 import sys
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
-from urllib.parse import unquote_to_bytes
 
 from pg_idempotency._fingerprint import bodies
 from pg_idempotency._fingerprint.bodies import BLANKS, MULTIPART, URLENCODED, Body, boundary_of
@@ -15,7 +15,10 @@ from pg_idempotency._fingerprint.bodies import media_type_of, parameters_of
 from pg_idempotency._fingerprint.limits import Limits
 
 ALL_BUT_FORM_MARKS = bytes(byte for byte in range(256) if byte not in b"&%+[")
+LONE_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 DISPOSITION = re.compile(rb"\r\n[ \t]*content-disposition[ \t]*(?::|(?=\r\n)|\Z)", re.IGNORECASE)
+
+_read_escapes = codecs.getdecoder("unicode_escape")
 
 
 class Field(NamedTuple):
@@ -87,7 +90,7 @@ def read_form(content_type: str, body: Body, limits: Limits = Limits()) -> Form 
     """Returns None if the body is not a form, or is a broken upload. Raises TooLarge."""
     if media_type_of(content_type) == URLENCODED:
         check_fields(content_type, body, limits)
-        return Form([_field_of(pair) for pair in bytes(body).split(b"&") if pair], [])
+        return Form(_fields_of(bytes(body)), [])
     try:
         parts = list(Upload(limits).parts(content_type, body))
     except BrokenUpload:
@@ -106,7 +109,7 @@ def find_values(name: bytes, content_type: str, body: Body) -> Iterator[bytes]:
         widest.check_text(body.size)
         spellings = b"".join(rb"(?:\x%02x|%%(?i:%02x))" % (byte, byte) for byte in name)
         for pair in re.finditer(b"&(%b(?:=[^&]*)?)(?![^&])" % spellings, b"&" + bytes(body)):
-            yield _field_of(pair[1]).value
+            yield _fields_of(pair[1])[0].value
         return
     for part in Upload(widest, hashes_files=False).parts(content_type, body):
         if isinstance(part, Field) and part.name == name:
@@ -130,20 +133,27 @@ def without_boundary(body: Body, boundary: bytes) -> Iterator[bytes]:
     yield kept
 
 
-def _field_of(pair: bytes) -> Field:
-    name, _, value = pair.replace(b"+", b" ").partition(b"=")
-    return Field(_unquoted(name), _unquoted(value))
+def _fields_of(form: bytes) -> list[Field]:
+    escaped = _for_codec(form.replace(b"+", b" "))
+    pairs = (pair.partition(b"=") for pair in escaped.split(b"&") if pair)
+    return [Field(_decoded(name), _decoded(value)) for name, _, value in pairs]
 
 
-def _unquoted(text: bytes) -> bytes:
-    """Works in pieces, because unquote_to_bytes() needs 200 bytes of memory for each escape."""
-    if b"%" not in text:
-        return text
+def _for_codec(text: bytes) -> bytes:
+    """Turns each escape of a URL into one for _decoded(), which is faster than unquote_to_bytes().
+
+    It works in pieces, because the replacement of each lone percent sign takes memory.
+    """
     pieces, start = [], 0
     while (end := text.find(b"%", start + bodies.PIECE)) >= 0:
-        pieces.append(unquote_to_bytes(text[start:end]))
+        pieces.append(LONE_PERCENT.sub(b"%25", text[start:end]))
         start = end
-    return b"".join(pieces) + unquote_to_bytes(text[start:])
+    pieces.append(LONE_PERCENT.sub(b"%25", text[start:]))
+    return b"".join(pieces).replace(b"\\", b"\\\\").replace(b"%", b"\\x")
+
+
+def _decoded(text: bytes) -> bytes:
+    return _read_escapes(text)[0].encode("latin-1")
 
 
 class Upload:
@@ -226,4 +236,4 @@ def _file_name_in(disposition: dict[bytes, bytes]) -> bytes | None:
     if extended is None:
         return disposition.get(b"filename")
     has_charset = extended.count(b"'") >= 2
-    return _unquoted(extended.split(b"'", 2)[2] if has_charset else extended)
+    return _decoded(_for_codec(extended.split(b"'", 2)[2] if has_charset else extended))
