@@ -17,7 +17,7 @@ from pg_idempotency._fingerprint import bodies, forms
 from pg_idempotency._fingerprint.bodies import URLENCODED, Body, TooLarge
 from pg_idempotency._fingerprint.canonical_json import canonical, canonical_rows
 from pg_idempotency._fingerprint.fingerprint import ParsedForm, Request, fingerprint
-from pg_idempotency._fingerprint.fingerprint import fingerprints_of
+from pg_idempotency._fingerprint.fingerprint import Fingerprints
 from pg_idempotency._fingerprint.form_parts import read_form, without_boundary
 from pg_idempotency._fingerprint.limits import Limits
 
@@ -93,25 +93,25 @@ def test_json_has_its_count_wherever_a_piece_ends(monkeypatch: Any, piece: int) 
 def test_lines_of_text_are_not_parsed(line: bytes) -> None:
     request = request_with(line % EMOJI * MB, "text/plain", 3000)
     with memory_below(4 * MB):
-        fingerprints_of(request, [])
+        Fingerprints(request, [])
 
 
 def test_depth_does_not_multiply_the_memory() -> None:
     request = request_with(b"[" * 999 + b'"%b"' % (b"a" * MB) + b"]" * 999, JSON, 300_000)
     with memory_below(10 * MB):
-        fingerprints_of(request, ["/*/a"])
+        Fingerprints(request, ["/*/a"])
 
 
 def test_inflated_form_has_the_limits() -> None:
     request = request_with(gzip.compress(b"a&" * 300), URLENCODED, 3000, content_encoding="gzip")
     with pytest.raises(TooLarge, match="300 form fields"):
-        fingerprints_of(request, ["/a"])
+        Fingerprints(request, ["/a"])
 
 
 def test_compressed_json_beyond_the_default_is_not_parsed() -> None:
     body = gzip.compress(b"[" + b"{}," * 3 * MB + b"{}]")
     with memory_below(8 * MB):
-        fingerprints_of(Request("POST", "/", b"", JSON, Body(body), content_encoding="gzip"), [])
+        Fingerprints(Request("POST", "/", b"", JSON, Body(body), content_encoding="gzip"), [])
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_form_whose_bytes_are_gone_has_the_limits_with_ignored_fields(content_ty
     form = ParsedForm([("a", "")] * 301, [])
     request = Request("POST", "/", b"", content_type, None, form, limits=Limits(3000))
     with pytest.raises(TooLarge):
-        fingerprints_of(request, ["/at"])
+        Fingerprints(request, ["/at"])
 
 
 @pytest.mark.parametrize(

@@ -5,11 +5,13 @@ Each framework replays them, and finishes their steps.
 
 import pathlib
 import re
+from unittest import mock
 
 import pytest
-from database import effects, sql
+from database import effects, new_key, sql
 
 from pg_idempotency._base.keys import principal_id
+from pg_idempotency._fingerprint.fingerprint import Fingerprints, ParsedForm
 from pg_idempotency._fingerprint.forms import FIELD
 
 ROWS = pathlib.Path(__file__).resolve().parents[3] / "tests/formats/2/rows.sql"
@@ -61,3 +63,28 @@ def test_request_in_steps_goes_on_with_the_same_derived_key(service):
 
     response = service.post(key(7), b'{"amount": 5}', name="steps")
     assert (response.status, effects()) == (201, ["finished"])
+
+
+@pytest.mark.parametrize("atomic", [True, False])
+def test_sealed_form_needs_no_older_fingerprint(server_log, start, kind, atomic):
+    service, form_key = start(kind, atomic=atomic), new_key()
+    service.handle(lambda context: context.write("order"))
+    with mock.patch.object(Fingerprints, "older", side_effect=AssertionError):
+        bodies = b"a=1", b"a=1", b"a=2"
+        assert [service.post(form_key, body, FORM).status for body in bodies] == [201, 201, 422]
+    assert "idempotency_open" in server_log() and "older_fingerprints" not in server_log()
+
+
+def test_our_copy_of_an_upload_is_closed_before_the_handler_runs(start, kind):
+    service, closed = start(kind), []
+    body = b'--b\r\nContent-Disposition: form-data; name="f"; filename="a"\r\n\r\n1\r\n--b--\r\n'
+    with mock.patch.object(
+        ParsedForm, "close", autospec=True, side_effect=ParsedForm.close
+    ) as close:
+
+        @service.handle
+        def handler(context):
+            closed.extend(file.closed for *_, file in close.call_args.args[0].files)
+
+        assert service.post(True, body, "multipart/form-data; boundary=b").status == 201
+    assert closed == [True]

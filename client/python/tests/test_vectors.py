@@ -66,7 +66,8 @@ def test_key_of_a_header(vector):
         header=vector["header"],
         form_keys=[],
         location=None,
-        headers={},
+        content_length="",
+        is_by_script=False,
     )
     assert request_members(Route(LOG.action), request, "id").get("key", "") == vector["key"]
 

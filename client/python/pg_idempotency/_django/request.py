@@ -59,34 +59,35 @@ def has_unread_field(request: HttpRequest) -> bool:
     return bool(request.content_type == MULTIPART and form and form.get(FIELD))
 
 
-@contextlib.contextmanager
-def described(request: HttpRequest, limits: Limits = Limits()) -> Iterator[Request]:
-    """Yields the request for the fingerprint. Raises TooLarge, RequestDataTooBig or BadRequest."""
+def described(request: HttpRequest, limits: Limits = Limits()) -> Request:
+    """The request for the fingerprint. Raises TooLarge, RequestDataTooBig or BadRequest."""
     request = private.django_plain_request(request)
-    _check_length(request)
+    content_type, limit = _content_type_of(request), _limit_of(request)
+    bodies.check_size(_length_of(request) or 0, limit)
     rewind(request)  # the authentication may have read it
     body = _body_of(request)
     if body is not None:
-        bodies.check_size(body.size, _limit_of(request))
-        if request.content_type == MULTIPART:
-            form_parts.check_fields(_content_type_of(request), body, limits)
-    with _upload_of(request, body) as form:
-        if body is not None and body.size == 0 and _is_chunked_on_wsgi(request):
-            body = _keep(request, WSGI_INPUT, request.META["wsgi.input"].read, _limit_of(request))
-        if wsgi_input.has_broken_off(request.META):
-            raise BadRequest(wsgi_input.BROKEN_OFF)
-        rewind(request)
-        yield Request(
-            method=request.method,
-            path=path_of(request),
-            query=request.META.get("QUERY_STRING", "").encode(),
-            content_type=_content_type_of(request),
-            body=None if form is not None and _counts_as_parsed(request) else body,
-            form=form,
-            older_path=_path_in_meta(request),
-            content_encoding=request.headers.get("Content-Encoding", ""),
-            limits=limits,
-        )
+        bodies.check_size(body.size, limit)
+    form = _upload_of(request, body, limits) if request.content_type == MULTIPART else None
+    if body is not None and body.size == 0 and _is_chunked_on_wsgi(request):
+        body = _keep(request, WSGI_INPUT, request.META["wsgi.input"].read, limit)
+    if wsgi_input.has_broken_off(request.META):
+        if form is not None:
+            form.close()
+        raise BadRequest(wsgi_input.BROKEN_OFF)
+    rewind(request)
+    path_in_meta = _path_in_meta(request)
+    return Request(
+        method=request.method,
+        path=_path_in_scope(request) or path_in_meta,
+        query=request.META.get("QUERY_STRING", "").encode(),
+        content_type=content_type,
+        body=None if form is not None and _counts_as_parsed(request) else body,
+        form=form,
+        older_path=path_in_meta,
+        content_encoding=header_of(request, "Content-Encoding") or "",
+        limits=limits,
+    )
 
 
 @contextlib.contextmanager
@@ -123,12 +124,17 @@ def rewind(request: HttpRequest) -> None:
 
 def path_of(request: HttpRequest) -> str:
     """The path as the client sent it."""
-    raw_path = getattr(request, "scope", {}).get("raw_path")  # on ASGI
-    return str(raw_path, "latin-1").partition("?")[0] if raw_path else _path_in_meta(request)
+    return _path_in_scope(request) or _path_in_meta(request)
+
+
+def _path_in_scope(request: HttpRequest) -> str:
+    """Only ASGI has one."""
+    raw_path = getattr(request, "scope", {}).get("raw_path") or b""
+    return str(raw_path, "latin-1").partition("?")[0]
 
 
 def _path_in_meta(request: HttpRequest) -> str:
-    return wsgi_path_of(request.META, request.get_full_path())
+    return wsgi_path_of(request.META, request.get_full_path)
 
 
 def _content_type_of(request: HttpRequest) -> str:
@@ -231,8 +237,9 @@ def _fields_of(request: HttpRequest) -> QueryDict:
     try:
         if request.content_type == URLENCODED:
             return QueryDict(request.body, encoding=request.encoding)
-        with _parsed_copy(request, io.BytesIO(request.body)) as (fields, _):
-            return fields
+        fields, files = _parsed_copy(request, io.BytesIO(request.body))
+        _form_of(fields, files, is_copy=True).close()
+        return fields
     except RawPostDataException, RequestDataTooBig:
         return request.POST if is_post else QueryDict()
     except MultiPartParserError:
@@ -252,38 +259,28 @@ def _counts_as_parsed(request: HttpRequest) -> bool:
     return _exceeds_limit_of_django(_length_of(request) or 0) and not is_encoded
 
 
-@contextlib.contextmanager
-def _upload_of(request: HttpRequest, body: Body | None) -> Iterator[ParsedForm | None]:
-    """Yields None if the body is no upload, or a broken one, which is left to the view."""
-    with contextlib.ExitStack() as stack:
-        form = None
-        if request.content_type == MULTIPART and (body is None or _has_parsed_form(request)):
-            form = _form_of(request.POST, request.FILES)
-        elif request.content_type == MULTIPART and body is not None:
-            with contextlib.suppress(MultiPartParserError):
-                form = _form_of(*stack.enter_context(_parsed_copy(request, body.open())))
-        yield form
+def _upload_of(request: HttpRequest, body: Body | None, limits: Limits) -> ParsedForm | None:
+    """Returns None for a broken upload, which is left to the view."""
+    if body is not None:
+        form_parts.check_fields(_content_type_of(request), body, limits)
+    if body is None or _has_parsed_form(request):
+        return _form_of(request.POST, request.FILES, is_copy=False)
+    try:
+        return _form_of(*_parsed_copy(request, body.open()), is_copy=True)
+    except MultiPartParserError:
+        return None
 
 
-@contextlib.contextmanager
-def _parsed_copy(
-    request: HttpRequest, upload: BinaryIO
-) -> Iterator[tuple[QueryDict, MultiValueDict]]:
-    """Yields fields and files. request.POST would keep the view from choosing upload handlers."""
+def _parsed_copy(request: HttpRequest, upload: BinaryIO) -> tuple[QueryDict, MultiValueDict]:
+    """Returns fields and files. request.POST would keep the view from choosing upload handlers."""
     handlers = [MemoryFileUploadHandler(), TemporaryFileUploadHandler()]
     fields, files = MultiPartParser(request.META, upload, handlers, request.encoding).parse()
-    try:
-        yield fields, files
-    finally:
-        for _, file in _pairs_of(files):
-            file.close()
+    return fields, files
 
 
-def _form_of(fields: QueryDict, files: MultiValueDict) -> ParsedForm:
-    texts = _pairs_of(fields)
-    return ParsedForm(
-        texts, [(field, file.name, file.content_type, file) for field, file in _pairs_of(files)]
-    )
+def _form_of(fields: QueryDict, files: MultiValueDict, is_copy: bool) -> ParsedForm:
+    parts = [(field, file.name, file.content_type, file) for field, file in _pairs_of(files)]
+    return ParsedForm(_pairs_of(fields), parts, is_copy)
 
 
 def _pairs_of(values: MultiValueDict) -> list[tuple[str, Any]]:

@@ -145,6 +145,7 @@ class Exchange[R: FrameworkResponse]:
             raise
         finally:
             self._is_responding = False
+            request.fingerprints.close()
 
     def refusal_without_user(self, header: str | None) -> OwnResponse | None:
         """Returns the 401 for a key that the route requires and that nobody owns, or else None.
@@ -185,7 +186,7 @@ class Exchange[R: FrameworkResponse]:
         try:
             await self._runner.admit()
             sealed = self._sealed(request)
-            outcome = await self._run(sealed, functools.partial(self._call, handler))
+            outcome = await self._run(sealed, functools.partial(self._call, request, handler))
         except Unavailable as error:
             return unavailable(self.log, error)
         except Exception as error:
@@ -200,7 +201,8 @@ class Exchange[R: FrameworkResponse]:
             self.log.note_failure_of_handler(response.status)
         return response
 
-    async def _call(self, handler: Handler[R]) -> HandlerResponse[R]:
+    async def _call(self, request: KeyedRequest, handler: Handler[R]) -> HandlerResponse[R]:
+        request.fingerprints.close()
         try:
             return await handler()
         except Exception as error:

@@ -13,7 +13,7 @@ from pg_idempotency._base.keys import UUID, Guest
 from pg_idempotency._exchange.route_name import RouteName
 from pg_idempotency._exchange.routes import KeyFormat, Rules
 from pg_idempotency._fingerprint import forms
-from pg_idempotency._fingerprint.fingerprint import Request, fingerprints_of
+from pg_idempotency._fingerprint.fingerprint import Fingerprints, Request
 from pg_idempotency._fingerprint.partial_body import is_partial
 from pg_idempotency._store.store import Facts, Members, Reply
 
@@ -77,8 +77,7 @@ class KeyedRequest:
     header: str | None
     form_keys: Sequence[str]
     location: str | None
-    fingerprint: str
-    older_fingerprints: Sequence[str]
+    fingerprints: Fingerprints
     is_by_script: bool
     may_have_own_field: bool  # then an invalid key in the field is no key, and gets no 400
     has_partial_body: bool = False
@@ -94,22 +93,21 @@ class KeyedRequest:
         header: str | None,
         form_keys: Sequence[str],
         location: str | None,
-        headers: Mapping[str, str],
+        content_length: str,
+        is_by_script: bool,
         allows_own_field: bool = False,
     ) -> KeyedRequest:
         """With allows_own_field, the form's idempotency_key may belong to the application."""
-        current, older = fingerprints_of(request, rules.ignored_fields)
         return cls(
             user=user,
             tenant=tenant,
             header=header,
             form_keys=form_keys,
             location=location,
-            fingerprint=current,
-            older_fingerprints=older,
-            is_by_script=any(form_keys) and forms.is_by_script(headers),
+            fingerprints=Fingerprints(request, rules.ignored_fields),
+            is_by_script=is_by_script,
             may_have_own_field=allows_own_field and forms.may_be_own_field(form_keys),
-            has_partial_body=is_partial(request, headers.get("Content-Length", "")),
+            has_partial_body=is_partial(request, content_length),
         )
 
     @property

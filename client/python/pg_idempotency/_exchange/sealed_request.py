@@ -57,7 +57,7 @@ class SealedRequest:
         self._store = store
         self._log = log
         self._owner = owner_of(request.user, request.tenant)
-        self._hashes = [request.fingerprint, *request.older_fingerprints]
+        self._hashes = request.fingerprints
         self._secrets = secrets.find()
         if self._secrets:
             self._secret = self._secrets[0]
@@ -141,7 +141,7 @@ class SealedRequest:
         return self.members | {name: value for name, value in further.items() if value is not None}
 
     def _keyed_with(self, secret: Secret) -> list[str]:
-        return [secret.fingerprint(self._owner, plain_hash) for plain_hash in self._hashes]
+        return [secret.fingerprint(self._owner, plain_hash) for plain_hash in self._hashes.current]
 
     def _secret_with(self, label: bytes) -> Secret | None:
         return next((secret for secret in self._secrets if secret.label == label), None)
@@ -153,7 +153,9 @@ class SealedRequest:
         """
         label = bytes.fromhex(stored)[:LABEL_SIZE]
         if not label.startswith(MARKER):
-            secret, candidates = self._secrets[0], self._hashes
+            secret, candidates = self._secrets[0], self._hashes.current
+            if stored not in candidates:
+                candidates = [*candidates, *self._hashes.older()]
         elif found := self._secret_with(label):
             secret, candidates = found, self._keyed_with(found)
         else:

@@ -3,7 +3,7 @@
 import asyncio
 import collections
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any
 
@@ -158,11 +158,10 @@ def has_read_field(request: Request) -> bool:
     return bool(form and form.get(FIELD))
 
 
-@contextlib.asynccontextmanager
 async def described(
     request: Request, recording: Recording, limits: Limits = Limits()
-) -> AsyncIterator[fingerprint.Request]:
-    """Yields the request for the fingerprint. The files of an upload are open meanwhile."""
+) -> fingerprint.Request:
+    """Returns the request for the fingerprint."""
     body = recording.body
     content_type = request.headers.get("Content-Type", "")
     form = None
@@ -171,20 +170,16 @@ async def described(
             await run_in_threadpool(check_fields, content_type, body, limits)
         with contextlib.suppress(Exception):  # the endpoint gets that error, if it reads the form
             form = await recording.again().form()
-    try:
-        yield fingerprint.Request(
-            method=request.method,
-            path=path_of(request).decode(errors="surrogateescape").partition("?")[0],
-            query=request.scope["query_string"],
-            content_type=content_type,
-            body=body,
-            form=None if form is None else _parsed(form.multi_items()),
-            content_encoding=request.headers.get("Content-Encoding", ""),
-            limits=limits,
-        )
-    finally:
-        if form is not None:
-            await form.close()
+    return fingerprint.Request(
+        method=request.method,
+        path=path_of(request).decode(errors="surrogateescape").partition("?")[0],
+        query=request.scope["query_string"],
+        content_type=content_type,
+        body=body,
+        form=None if form is None else _parsed(form.multi_items()),
+        content_encoding=request.headers.get("Content-Encoding", ""),
+        limits=limits,
+    )
 
 
 async def admit(request: Request, admission: contextlib.AsyncExitStack, has_body: bool) -> None:
@@ -317,4 +312,4 @@ def _parsed(items: list[tuple[str, Any]]) -> fingerprint.ParsedForm:
         for name, file in items
         if isinstance(file, UploadFile)
     ]
-    return fingerprint.ParsedForm(texts, files)
+    return fingerprint.ParsedForm(texts, files, is_copy=True)

@@ -29,12 +29,18 @@ SHORTEST_PART_HEADER = len("\r\nContent-Disposition:;name=")
 ENDS_WITH_INDEX = re.compile(rb"\[[0-9]+\]\Z")
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class ParsedForm:
     """A form as a framework has read it. A file has a field, a name, a type and a content."""
 
     texts: Sequence[tuple[str, str]]
     files: Sequence[tuple[str, str | None, str | None, BinaryIO]]
+    is_copy: bool = False  # we have parsed it for ourselves, so the handler does not get its files
+
+    def close(self) -> None:
+        if self.is_copy:
+            for *_, content in self.files:
+                content.close()
 
     def check(self, content_type: str, limits: Limits) -> None:
         """Raises TooLarge if even the shortest body with these parts is beyond a limit."""
@@ -67,12 +73,12 @@ class Request:
     content_type: str = ""
     body: Body | None = Body(b"")  # None if only the parsed form is left
     form: ParsedForm | None = None  # for each upload, and in place of a body
-    older_path: str | None = None  # for older_fingerprints(), if those cover another path
+    older_path: str | None = None  # for the stored formats 1 and 2, if those cover another path
     content_encoding: str = ""
     limits: Limits = Limits()
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class CoveredJson:
     """The covered body of JSON."""
 
@@ -80,42 +86,67 @@ class CoveredJson:
     exact: bytes  # with all digits of its long numbers
 
 
-def fingerprints_of(request: Request, ignored_fields: Sequence[str]) -> tuple[str, list[str]]:
-    """Returns today's fingerprint, and the others that a stored key of this request can have.
+class Fingerprints:
+    """Those that a stored key of a request can have. Call close() before its handler runs."""
 
-    A body beyond the limits counts as its bytes. Raises TooLarge if those are of no use: the
-    boundary of an upload changes in a retry, and an ignored field must not reach the hash.
-    """
+    def __init__(self, request: Request, ignored_fields: Sequence[str]) -> None:
+        """A body beyond the limits counts as its bytes. Raises TooLarge if those are of no use.
+
+        The boundary of an upload changes in a retry, and an ignored field must not reach the hash.
+        """
+        self._request: Request | None = request
+        self._ignored_fields = ignored_fields
+        try:
+            # The first is today's. The second is for keys from before the rule ignored_fields.
+            self.current = _current_fingerprints(request, ignored_fields)
+        except BaseException:
+            self.close()
+            raise
+
+    def older(self) -> list[str]:
+        """Computes those of older stored formats, which only a row that is not sealed can have.
+
+        Such a row is older than its retry, so the list can be empty after close().
+        """
+        request = self._request
+        if request is None:
+            return []
+        found: list[str] = []
+        with contextlib.suppress(BeyondLimit):  # such a body has always counted as its bytes
+            found += _fingerprints_of_formats_1_and_2(request)
+            if request.content_encoding:  # for keys from before we decoded it
+                found += _with_and_without(request, self._ignored_fields)
+        return found
+
+    def close(self) -> None:
+        """Frees our copy of an upload. From here on, the body belongs to the handler."""
+        request, self._request = self._request, None
+        if request is not None and request.form is not None:
+            request.form.close()
+
+
+def _current_fingerprints(request: Request, ignored_fields: Sequence[str]) -> list[str]:
     is_upload = media_type_of(request.content_type) == MULTIPART
     needs_parser = is_upload or bool(ignored_fields)
     if request.form and needs_parser:
         request.form.check(request.content_type, request.limits)
-    with contextlib.ExitStack() as stack:
-        decoded = request.body and bodies.decoded(request.body, request.content_encoding)
+    decoded = request.body and bodies.decoded(request.body, request.content_encoding)
+    if decoded is not None:
+        request = dataclasses.replace(request, body=decoded)
+    try:
+        return _with_and_without(request, ignored_fields)
+    except BeyondLimit:
+        if needs_parser or request.body is None:
+            raise
+        return [_digest(request, request.path, request.body.pieces())]
+    finally:
         if decoded is not None:
-            stack.callback(decoded.close)
-        try:
-            return _parsed_fingerprints(request, decoded, ignored_fields)
-        except BeyondLimit:
-            body = decoded or request.body
-            if needs_parser or body is None:
-                raise
-            return _digest(request, request.path, body.pieces()), []
+            decoded.close()
 
 
-def _parsed_fingerprints(
-    request: Request, decoded_body: Body | None, ignored_fields: Sequence[str]
-) -> tuple[str, list[str]]:
-    older = older_fingerprints(request)
-    if ignored_fields:
-        older.append(fingerprint(request))  # for keys from before that rule
-    as_sent = fingerprint(request, ignored_fields)
-    if decoded_body is None:
-        return as_sent, older
-    decoded = dataclasses.replace(request, body=decoded_body)
-    if ignored_fields:
-        older.append(fingerprint(decoded))
-    return fingerprint(decoded, ignored_fields), [*older, as_sent]
+def _with_and_without(request: Request, ignored_fields: Sequence[str]) -> list[str]:
+    first = fingerprint(request, ignored_fields)
+    return [first, fingerprint(request)] if ignored_fields else [first]
 
 
 def fingerprint(request: Request, ignored_fields: Sequence[str] = ()) -> str:
@@ -159,8 +190,8 @@ def _canonical(
     return CoveredJson(rounded, (quoted and canonical(quoted, ignored)) or rounded)
 
 
-def older_fingerprints(request: Request) -> list[str]:
-    """The fingerprints of the stored formats 1 and 2, if they can differ from today's.
+def _fingerprints_of_formats_1_and_2(request: Request) -> list[str]:
+    """The list is empty if they cannot differ from today's.
 
     Both cover the bytes of a form. Format 2 covers a JSON array of the parts for an upload.
     """
