@@ -42,7 +42,7 @@ def rails_has(method: str) -> bool:
     return subprocess.check_output(["ruby", "-r", "active_record", "-e", program]) == b"true\n"
 
 
-DJANGO, DJANGO_OWN = Trips(8, 13, 13, 13), Trips(8, 12, 12, 12)
+DJANGO, DJANGO_OWN = Trips(8, 13, 13, 13), Trips(8, 11, 11, 11)
 # With verify_timeout, Rails does not ping a connection that was in use a moment ago.
 # With connection_retries, it needs no ping before its own BEGIN, because it can repeat that.
 PINGS = 0 if rails_has("verify_timeout") else 1
@@ -64,6 +64,8 @@ CASES = [
     Case("Django with atomic", "Django", ONE, "transaction", Trips(10, 14, 15, 15)),
     Case("Django with own commits", "Django", OWN, "autocommit", DJANGO_OWN),
     Case("FastAPI", "FastAPI", ONE, "transaction", Trips(10, 13, 14, 14)),
+    Case("FastAPI with own commits", "FastAPI", OWN, "transaction", Trips(10, 17, 17, 17)),
+    Case("Flask with own commits", "Flask", OWN, "transaction", Trips(10, 12, 12, 12)),
     Case("Rails", "Rails", ONE, "autocommit", RAILS),
     Case("Rails in a transaction", "Rails", ONE, "transaction", RAILS_IN_TRANSACTION),
 ]

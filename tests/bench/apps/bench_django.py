@@ -2,11 +2,14 @@
 
 import hashlib
 import json
+import math
 import os
 import sys
 from collections.abc import Callable
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
@@ -48,6 +51,9 @@ REDIS_SETTINGS = {
 
 if LIBRARY == "Django with psycopg 2":
     sys.modules["psycopg"] = None  # Django would prefer it
+# As behind a pooler. Version 1.11 lacks that module, and never prepares.
+if LIBRARY == "Django with nothing prepared" and find_spec("pg_idempotency._sql.prepared"):
+    mock.patch("pg_idempotency._sql.prepared.CALLS_BEFORE_PREPARING", math.inf).start()
 
 settings.configure(
     ALLOWED_HOSTS=["*"],
