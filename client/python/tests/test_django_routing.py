@@ -1,4 +1,4 @@
-"""Without a key, Django searches its routes once, and builds nothing that it leaves unused."""
+"""Django searches its routes once if it can, and builds nothing that a request leaves unused."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from django.urls.resolvers import RoutePattern
 
 import pg_idempotency
 from pg_idempotency._exchange.exchange import Exchange
+from pg_idempotency._exchange.turns import Turns
 
 
 @pytest.fixture
@@ -34,12 +35,20 @@ def passing(get_response: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @pytest.mark.parametrize("atomic", [True, False])
-def test_only_a_key_causes_a_second_search(
+def test_only_one_transaction_causes_a_second_search(
     start: Any, searches: mock.Mock, keyed: bool, atomic: bool
 ) -> None:
     service = start("django", atomic=atomic)
     service.handle(lambda context: context.write("order"))
-    assert (service.post(keyed).status, searches.call_count) == (201, 2 if keyed else 1)
+    assert (service.post(keyed).status, searches.call_count) == (201, 2 if keyed and atomic else 1)
+
+
+def test_routes_are_searched_again_after_a_wait(start: Any, searches: mock.Mock) -> None:
+    """A row that a converter has loaded would be old."""
+    service = start("django", atomic=False)
+    service.handle(lambda context: context.write("order"))
+    with mock.patch.object(Turns, "try_turn", return_value=False):
+        assert (service.post().status, searches.call_count) == (201, 2)
 
 
 def test_routes_are_searched_again_after_a_later_middleware(

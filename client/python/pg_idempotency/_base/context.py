@@ -1,8 +1,8 @@
 """The object that a handler finds as request.idempotency, and other code through current()."""
 
-import contextlib
 import contextvars
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 _current: contextvars.ContextVar[Idempotency | None]
@@ -97,10 +97,6 @@ def current() -> Idempotency | None:
     return _current.get()
 
 
-@contextlib.contextmanager
-def as_current(idempotency: Idempotency) -> Iterator[None]:
-    token = _current.set(idempotency)
-    try:
-        yield
-    finally:
-        _current.reset(token)
+def as_current(idempotency: Idempotency) -> AbstractContextManager[object]:
+    """Enter the result at once."""
+    return _current.set(idempotency)

@@ -1,6 +1,6 @@
 """Errors of the database, and Doomed, the error for a request that cannot commit."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 _MISSED_DEADLINE = "pg_idempotency_missed_deadline"  # an attribute of an error
 
@@ -48,6 +48,20 @@ class DatabaseFailure(Exception):
         while error is not None and error is not self.error:
             error = error.__cause__ or error.__context__
         return error is not None
+
+
+class OnError:
+    """Shows a function the exception of a block. That is much cheaper than a generator for it."""
+
+    def __init__(self, function: Callable[[Exception], None]) -> None:
+        self._function = function
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if isinstance(error, Exception):
+            self._function(error)
 
 
 def note_missed_deadline(error: BaseException) -> BaseException:

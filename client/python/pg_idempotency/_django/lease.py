@@ -29,15 +29,17 @@ class Lease:
     def __init__(self, using: str) -> None:
         self.using = using
         self.is_lost = False  # the prepared session has ended
-        connection = connections[using]
+        self.has_waited = False
+        connection = self.connection = connections[using]  # of the request's thread
         is_unused = private.django_is_unused(connection)
         self._prepared = None if is_unused else private.django_native(connection)
 
     def watching_authentication(self) -> AbstractContextManager[None]:
         """Reading a user leaves a new connection to us, but any other statement may prepare it."""
-        return private.django_wrapping(connections[self.using], self._execute)
+        return private.django_wrapping(self.connection, self._execute)
 
     def release(self) -> None:
+        self.has_waited = True
         connection = connections[self.using]
         if connection.in_atomic_block or private.django_is_lent(connection):
             return

@@ -21,11 +21,12 @@ from pg_idempotency._django import outer_commit, private
 from pg_idempotency._django.lease import Lease
 from pg_idempotency._own_commits.outer_commit import FollowedConnections, OuterCommit
 from pg_idempotency._own_commits.raw_access import StandIn, mark_for
-from pg_idempotency._own_commits.statements import Call, is_plain_read
-from pg_idempotency._own_commits.watcher import Watcher, active_watcher
+from pg_idempotency._own_commits.statements import Call
+from pg_idempotency._own_commits.watcher import Watcher
 from pg_idempotency._own_commits.watcher import current_watcher, note_work_after_mark
 from pg_idempotency._own_commits.watcher import rolling_back_after_error, watched_by
-from pg_idempotency._sql.driver import Driver, LentCursor, lend
+from pg_idempotency._sql.cursors import LentCursor, lend
+from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.read_only import READ_ONLY
 from pg_idempotency._sql.sql_text import Text
 from pg_idempotency._store.store import Query, Store
@@ -35,8 +36,9 @@ SESSION_IS_UNFIT = ("42501", READ_ONLY)
 # A transaction gets its id with its first write, and no such id is a valid UUID. A read-only
 # transaction would not do, because a function can catch the refusal and go on without its write.
 # The function has its older name, because another alias can lead to PostgreSQL 10 to 12.
+# We never prepare it, because after DEALLOCATE ALL we would have to repeat the view's query.
 FAIL_IF_WRITTEN = (
-    "SELECT pg_catalog.txid_current_if_assigned()::pg_catalog.text::pg_catalog.uuid"
+    "SELECT WHERE pg_catalog.txid_current_if_assigned()::pg_catalog.text::pg_catalog.uuid NOTNULL"
     " /* pg_idempotency repeats the query if this fails */"
 )
 INVALID_TEXT = "22P02"
@@ -44,6 +46,7 @@ FIND_CITUS = "SELECT 1 WHERE pg_catalog.to_regclass('pg_catalog.pg_dist_object')
 BULK_METHODS = ("executemany", "copy_expert", "copy_from", "copy_to")
 # These packages take the connection of the driver, and write on it only where we see that.
 FRAMEWORK = ("django", "psycopg", "psycopg2")
+DRIVER = "idempotency_driver"  # an attribute of a connection
 
 
 _lock = threading.Lock()
@@ -64,7 +67,7 @@ class DjangoConnections(FollowedConnections):
             _watch_all_connections()
 
     def is_in_test_transaction(self) -> bool:
-        return private.django_is_in_test_case(connections[self._using])
+        return private.django_is_in_test_case(self._lease.connection)
 
     def follow_open_work(self, outer: OuterCommit, has_written: Callable[[Driver], bool]) -> None:
         for connection in connections.all(initialized_only=True):
@@ -76,14 +79,17 @@ class DjangoConnections(FollowedConnections):
     def run_alone[T](self, function: Callable[[Query], T]) -> T:
         connection = connections[self._using]
         if _is_free(connection, self.store):
-            with _borrowing(connection):
-                try:
-                    return _run_on(connection, self.store, function)
-                except Exception as error:
-                    if sqlstate_of(error) not in SESSION_IS_UNFIT:
-                        raise
-                    if sqlstate_of(error) == READ_ONLY and not self._try_leaving(connection):
-                        raise
+            is_borrowed = private.django_native(connection) is None
+            try:
+                return _run_on(connection, self.store, function)
+            except Exception as error:
+                if sqlstate_of(error) not in SESSION_IS_UNFIT:
+                    raise
+                if sqlstate_of(error) == READ_ONLY and not self._try_leaving(connection):
+                    raise
+            finally:
+                if is_borrowed and getattr(connection, "pool", None):
+                    connection.close()  # without a pool, the view would have to connect again
         with contextlib.closing(self._second_connection()) as second:
             try:
                 return _run_on(second, self.store, function)
@@ -100,8 +106,10 @@ class DjangoConnections(FollowedConnections):
 
     def has_keys(self, connection: Any) -> bool:
         """Whether an alias leads to the database of the keys."""
-        ours, theirs = connections[self._using].settings_dict, connection.settings_dict
-        return all(ours[name] == theirs[name] for name in ("HOST", "PORT", "NAME"))
+        ours, theirs = self._lease.connection.settings_dict, connection.settings_dict
+        return ours is theirs or all(
+            ours[name] == theirs[name] for name in ("HOST", "PORT", "NAME")
+        )
 
     def _try_leaving(self, read_only: Any) -> bool:
         """Returns whether we may open another connection. Discards this one if nobody needs it.
@@ -128,8 +136,13 @@ class DjangoConnections(FollowedConnections):
 
 
 def _driver_of(connection: Any, store: Store) -> Driver:
-    native = private.django_native(connection)
-    return Driver(native, native, connection.vendor == "postgresql", store.database_timeout)
+    attributes, native = vars(connection), private.django_native(connection)
+    driver: Driver | None = attributes.get(DRIVER)
+    timeout = store.database_timeout
+    if driver is None or driver.native is not native or driver.timeout_option != timeout:
+        driver = Driver(native, native, connection.vendor == "postgresql", timeout)
+        attributes[DRIVER] = driver
+    return driver
 
 
 def _is_free(connection: Any, store: Store) -> bool:
@@ -138,31 +151,18 @@ def _is_free(connection: Any, store: Store) -> bool:
         return False
     if private.django_native(connection) is None:
         return True
-    driver = _driver_of(connection, store)
-    return not driver.is_closed and driver.has_left_transaction
+    return _driver_of(connection, store).has_left_transaction  # false if it is closed
 
 
 def _run_on[T](connection: Any, store: Store, function: Callable[[Query], T]) -> T:
-    connection.cursor().close()  # Django connects, and checks the health of an old one
+    private.django_connect(connection)
     driver = _driver_of(connection, store)
 
     def query(sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
-        with connection.wrap_database_errors, driver.in_autocommit_mode():
-            with driver.commit_deadline(store.wait_timeout):
-                return driver.rows_with(sql, values)
+        with connection.wrap_database_errors:
+            return driver.rows_alone(sql, values, store.wait_timeout)
 
     return function(query)
-
-
-@contextlib.contextmanager
-def _borrowing(connection: Any) -> Iterator[None]:
-    """Gives a connection back to Django's pool, if the block has taken it from there."""
-    was_closed = private.django_native(connection) is None
-    try:
-        yield
-    finally:
-        if was_closed and getattr(connection, "pool", None):
-            connection.close()  # without a pool, the view would have to connect again
 
 
 class WatchedCursor(LentCursor):
@@ -170,40 +170,44 @@ class WatchedCursor(LentCursor):
 
     _connection: Any  # of Django
 
-    def __getattr__(self, name: str) -> Any:
-        member = super().__getattr__(name)
-        return _native_for_caller(self._connection, member) if name == "connection" else member
+    @property
+    def connection(self) -> Any:
+        return _native_for_caller(self._connection, self._cursor.connection)
 
     def _execute(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        if method == "execute" and self._has_read(arguments, options):
-            return self._cursor if hasattr(self._cursor, "stream") else None  # psycopg 3 or 2
-        with _statement(self._connection, self._text, self._call_of(method)):
-            return getattr(self._cursor, method)(*arguments, **options)
+        watcher, cursor, text, can_join = _watcher(), self._cursor, self._text, False
+        is_usual = method == "execute" and not options and arguments and type(arguments[0]) is str
+        if watcher is not None and is_usual and text.is_wrappable:
+            driver = _driver_of(self._connection, watcher.connections.store)
+            try:
+                # With Citus, a worker would commit before our statement.
+                can_join = driver.can_join(cursor) and not _has_citus(driver)
+                if can_join and text.is_plain_read and _has_read(driver, cursor, *arguments):
+                    return cursor if driver.returns_each_result else None  # psycopg 3 or 2
+            except Exception as error:
+                driver.log_if_lost(error)
+                watcher.note_failure(error)
+                raise
+        with _statement(self._connection, text, self._call_of(method), can_join) as substitute:
+            if substitute is not None:
+                arguments = (substitute, *arguments[1:])
+            return getattr(cursor, method)(*arguments, **options)
 
     def _call_of(self, method: str) -> Call:
         if getattr(self._cursor, "withhold", False):
             return Call.HELD_CURSOR
         return Call.BULK if method in BULK_METHODS else Call.SINGLE
 
-    def _has_read(self, arguments: tuple[Any, ...], options: dict[str, Any]) -> bool:
-        """Runs a plain read without the mark. Returns False if it has to be wrapped."""
-        watcher, cursor = active_watcher(), self._cursor
-        if watcher is None or options or not arguments or not isinstance(arguments[0], str):
+
+def _has_read(driver: Driver, cursor: Any, query: str, *values: Any) -> bool:
+    """Runs a plain read without the mark. Returns False if it has to be wrapped."""
+    try:
+        _read_or_fail(driver, cursor, query, *values)
+    except Exception as error:
+        if sqlstate_of(error) == INVALID_TEXT:  # if it is the query's own error, it comes again
             return False
-        driver = _driver_of(self._connection, watcher.connections.store)
-        if not driver.can_prefix(cursor) or not is_plain_read(self._text):
-            return False
-        try:
-            if _has_citus(driver):  # a worker would commit before our check
-                return False
-            _read_or_fail(driver, cursor, *arguments)
-        except Exception as error:
-            if sqlstate_of(error) == INVALID_TEXT:  # if it is the query's own error, it comes again
-                return False
-            driver.log_if_lost(error)
-            watcher.note_failure(error)
-            raise
-        return True
+        raise
+    return True
 
 
 def _read_or_fail(driver: Driver, cursor: Any, query: str, *values: Any) -> None:
@@ -212,15 +216,16 @@ def _read_or_fail(driver: Driver, cursor: Any, query: str, *values: Any) -> None
         cursor.execute(f"{query}\n;{FAIL_IF_WRITTEN}", *values)
         return
     with rolling_back_after_error(driver):  # psycopg 2 returns only the last result of a text
-        cursor.execute(f"BEGIN;\n{query}", *values)
+        cursor.execute(driver.with_begin(query), *values)
         with driver.commit_deadline():
-            driver.for_handler().run([FAIL_IF_WRITTEN, "COMMIT"])
+            driver.for_handler.run([FAIL_IF_WRITTEN, "COMMIT"])
 
 
 def _has_citus(driver: Driver) -> bool:
-    if driver.native not in _citus_answers:
-        _citus_answers[driver.native] = bool(driver.rows(FIND_CITUS))
-    return _citus_answers[driver.native]
+    answer = _citus_answers.get(driver.native)
+    if answer is None:
+        answer = _citus_answers[driver.native] = bool(driver.rows(FIND_CITUS))
+    return answer
 
 
 class DjangoWatch:
@@ -290,8 +295,10 @@ def _watch_all_connections() -> None:
 
 
 def _watcher() -> Watcher | None:
-    watcher = active_watcher()
-    return watcher if watcher and isinstance(watcher.connections, DjangoConnections) else None
+    watcher = current_watcher()
+    if watcher is None or type(watcher.connections) is not DjangoConnections:
+        return None
+    return watcher if watcher.is_active else None
 
 
 def _has_keys(watcher: Watcher, connection: Any) -> bool:
@@ -299,13 +306,15 @@ def _has_keys(watcher: Watcher, connection: Any) -> bool:
     return watcher.connections.has_keys(connection)
 
 
-def _statement(connection: Any, text: Text, call: Call) -> AbstractContextManager[None]:
+def _statement(
+    connection: Any, text: Text, call: Call, can_join: bool = False
+) -> AbstractContextManager[str | None]:
     watcher = _watcher()
     if watcher is None or private.django_native(connection) is None:
         note_work_after_mark()
         return contextlib.nullcontext()
     driver = _driver_of(connection, watcher.connections.store)
-    return watcher.statement(driver, text, call, _has_keys(watcher, connection))
+    return watcher.statement(driver, text, call, _has_keys(watcher, connection), can_join)
 
 
 def _outside_caller(connection: Any) -> str | None:

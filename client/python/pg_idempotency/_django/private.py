@@ -252,6 +252,12 @@ def django_wrapping(connection: Any, wrapper: Callable[..., Any]) -> Iterator[No
             connection.execute_wrappers.remove(wrapper)
 
 
+def django_connect(connection: Any) -> None:
+    """Does what cursor() does first: it checks the health of an old connection, and connects."""
+    connection.close_if_health_check_failed()
+    connection.ensure_connection()
+
+
 def django_native(connection: Any) -> Any:
     """Returns the driver's connection, or None if Django is not connected.
 

@@ -31,7 +31,7 @@ def find_view(request: HttpRequest, is_final: bool) -> ResolverMatch | None:
 
 
 def forget_match(request: HttpRequest) -> None:
-    """For a request with a key. It may wait, and a row that a converter has loaded would be old."""
+    """For a request that has waited, or whose converters have to read in our transaction."""
     vars(request).pop(FOUND, None)
 
 

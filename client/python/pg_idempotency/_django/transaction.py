@@ -16,7 +16,8 @@ from django.db.transaction import atomic
 from pg_idempotency._base.log import RequestLog
 from pg_idempotency._django import private
 from pg_idempotency._django.lease import Lease
-from pg_idempotency._sql.driver import Driver, LentCursor
+from pg_idempotency._sql.cursors import LentCursor
+from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._store.store import Store
 from pg_idempotency._transaction.batch import Batch, lend_batching
@@ -50,7 +51,7 @@ class DjangoDatabase(Database):
 
     @property
     def vendor(self) -> str:
-        return str(connections[self.lease.using].vendor)
+        return str(self.lease.connection.vendor)
 
     @property
     def has_lost_session(self) -> bool:

@@ -43,7 +43,7 @@ class FrameworkResponse(Protocol):
         """We change them in place."""
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class Route:
     """The handler of a request, and the rules for its path."""
 
@@ -70,7 +70,7 @@ class Route:
         return header is not None or any(form_keys) or self.in_steps or self.rules.key_required
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class KeyedRequest:
     user: str
     tenant: str | None
@@ -121,7 +121,7 @@ class KeyedRequest:
         return self.tenant, self.user, next((key for key in self.form_keys if key), self.header)
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class HandlerResponse[R: FrameworkResponse]:
     """The response of a handler. Without a key, nobody reads its headers and its body."""
 
@@ -185,7 +185,7 @@ class HandlerResponse[R: FrameworkResponse]:
 R_co = TypeVar("R_co", bound=FrameworkResponse, covariant=True)
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class Response(Generic[R_co]):
     """The response for the client: a new one, or changes to that of the handler."""
 

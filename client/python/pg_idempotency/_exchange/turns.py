@@ -14,11 +14,15 @@ from pg_idempotency._exchange.runner import Runner
 class Turns:
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._running: dict[Hashable, Future[None]] = {}
+        # By the identity of a running request: its end, once a retry waits for that.
+        self._running: dict[Hashable, Future[None] | None] = {}
 
     def try_turn(self, identity: Hashable) -> bool:
         """If it returns True, call end_turn."""
-        return self._take_or_find(identity) is None
+        with self._lock:
+            is_free = identity not in self._running
+            self._running.setdefault(identity, None)
+        return is_free
 
     async def wait_for_turn(self, identity: Hashable, runner: Runner, seconds: float) -> bool:
         """If it returns True, call end_turn."""
@@ -32,12 +36,13 @@ class Turns:
 
     def end_turn(self, identity: Hashable) -> None:
         with self._lock:
-            turn = self._running.pop(identity)
-        turn.set_result(None)
+            end = self._running.pop(identity)
+        if end is not None:
+            end.set_result(None)
 
     def _take_or_find(self, identity: Hashable) -> Future[None] | None:
+        """Returns the end of the running request, or None if it has taken the turn."""
         with self._lock:
-            running = self._running.get(identity)
-            if running is None:
-                self._running[identity] = Future()
-            return running
+            end = (self._running[identity] or Future()) if identity in self._running else None
+            self._running[identity] = end
+        return end

@@ -1,34 +1,29 @@
-"""Uses the connection of a request through the DB-API and the public interface of its driver.
-
-Driver sends our own statements. LentCursor shows us a handler's statements before they run.
-"""
+"""Driver, which sends our own statements on a connection and tells its state."""
 
 import contextlib
 import functools
 import math
 import re
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, cast
+from typing import Any
 
-from pg_idempotency._base.failure import looks_lost, message_of, note_missed_deadline, sqlstate_of
+from pg_idempotency._base.failure import (
+    OnError,
+    looks_lost,
+    message_of,
+    note_missed_deadline,
+    sqlstate_of,
+)
 from pg_idempotency._base.log import logger, printable
+from pg_idempotency._sql import prepared, private
+from pg_idempotency._sql.cursors import is_server_side
 from pg_idempotency._sql.deadlines import AsyncpgDeadline, LibpqDeadline, Timeout
 from pg_idempotency._sql.deadlines import command_timeout_of, shut_down_socket
-from pg_idempotency._sql.sql_text import Text, text_of
 
 # Runs a statement without parameters on the connection of the request, and returns its rows.
 Run = Callable[[str], Sequence[Sequence[Any]]]
-# Encloses a statement. It yields the SQL to send in its place, if any.
-Enclose = Callable[[Text], AbstractContextManager[str | None]]
 
-# The first argument of these methods is SQL.
-WITH_SQL = ("execute", "executemany", "copy_expert")
-# These run a statement like this one.
-WITHOUT_SQL = {"callproc": "SELECT f()", "copy_from": "COPY t FROM STDIN", "copy_to": "TABLE t"}
-FETCHES = ("fetchone", "fetchmany", "fetchall", "scroll")
-ROWS_PER_FETCH = 100
 # The values of libpq's PQtransactionStatus.
 IDLE = 0
 IN_ERROR = 3
@@ -51,10 +46,15 @@ class Driver:
         # psycopg 3 makes a new object for each use of info, so its pgconn is cheaper to ask.
         self._libpq: Any = getattr(native, "pgconn", None) or getattr(native, "info", None)
         self._is_psycopg = hasattr(self._libpq, "transaction_status")
+        # Of a text with several statements. That is psycopg 3, unless SQLAlchemy adapts it.
+        self.returns_each_result = dbapi is native and hasattr(native, "pgconn")
+        self.is_blocking_psycopg = dbapi is native and self._is_psycopg
         self.is_asyncpg = hasattr(native, "is_in_transaction")
+        self.timeout_option = timeout
         self._timeout = timeout if self._is_psycopg or self.is_asyncpg else None
         self._has_logged_loss = False
 
+    @functools.cached_property
     def for_handler(self) -> Driver:
         """The same connection without deadlines, for a statement that does the handler's work.
 
@@ -66,6 +66,8 @@ class Driver:
         """Encloses a statement of ours, which may wait for a key for so many further seconds."""
         if self._timeout is None or self.is_closed:
             return NO_DEADLINE
+        if wait_for_key == math.inf and not self.is_asyncpg:
+            return OnError(self.log_if_lost)
         return self._within(self._timeout.seconds, wait_for_key)
 
     def commit_deadline(self, wait_for_key: float = 0) -> AbstractContextManager[None]:
@@ -78,8 +80,9 @@ class Driver:
 
     @property
     def has_explicit_timeout(self) -> bool:
-        is_explicit = self._timeout is not None and self._timeout.is_explicit
-        return is_explicit or bool(command_timeout_of(self.native))
+        if self._timeout is not None and self._timeout.is_explicit:
+            return True
+        return self.is_asyncpg and bool(command_timeout_of(self.native))
 
     def disconnect(self) -> None:
         """Makes the running statement fail, without a cancel request."""
@@ -136,25 +139,70 @@ class Driver:
             cursor.execute(_for_psycopg(sql, *values), values)
             return list(cursor.fetchall())
 
+    def rows_alone(
+        self, sql: str, values: Mapping[str, object], wait_for_key: float
+    ) -> Sequence[Sequence[Any]]:
+        """rows_with() for a query that commits by itself. It is prepared if that pays.
+
+        It needs is_blocking_psycopg, and a connection without a transaction.
+        """
+        if not self.is_autocommit:
+            with self._in_autocommit_mode():
+                return self.rows_alone(sql, values, wait_for_key)
+        statements = self._prepared
+        # A query without parameters runs only once, or has its values in its text.
+        name = statements.name_of(_numbered(sql, *values), self.rows) if values else None
+        try:
+            with self.commit_deadline(wait_for_key):
+                return self._send(sql, name, values)
+        except Exception as error:
+            if name is None or sqlstate_of(error) not in prepared.UNUSABLE:
+                raise
+        statements.forget()
+        with self.commit_deadline(wait_for_key):
+            return self._send(sql, None, values)
+
+    @functools.cached_property
+    def _prepared(self) -> prepared.PreparedStatements:
+        return prepared.statements_of(self.native, self._libpq.backend_pid)
+
+    def _send(
+        self, sql: str, name: str | None, values: Mapping[str, object]
+    ) -> Sequence[Sequence[Any]]:
+        """name is that of the prepared statement, if there is one."""
+        if self._can_skip_cursor:
+            return private.psycopg_call(self.native, _numbered(sql, *values), name, values.values())
+        return self.rows_with(sql if name is None else _execute_of(name, *values), values)
+
+    @property
+    def _can_skip_cursor(self) -> bool:
+        """A cursor of psycopg 3 does more work than all the rest of a statement."""
+        return self.returns_each_result and not self._libpq.pipeline_status
+
     def run(self, statements: Sequence[str]) -> None:
         """Sends statements without results, in one round trip if the driver can."""
         if self.is_asyncpg and len(statements) > 1 and not self.has_left_transaction:
-            # SQLAlchemy prepares each statement, and asyncpg itself does not.
-            with self.deadline():
-                self.dbapi.run_async(lambda native: native.execute("; ".join(statements)))
+            self._last_tag_of(statements)
             return
         for text in self._messages_of(statements):
             self.rows(text)
 
-    def last_rows(self, statements: Sequence[str]) -> Sequence[Sequence[Any]]:
-        """Returns the rows of the only query, which must come last unless returns_each_result."""
+    def finds_row(self, statements: Sequence[str]) -> bool:
+        """Whether the only query has a row. It must come last, unless returns_each_result.
+
+        It needs an open transaction. An error of asyncpg does not pass through SQLAlchemy.
+        """
+        if self.is_asyncpg:
+            return self._last_tag_of(statements) != "SELECT 0"
         if not self.returns_each_result:
-            return [self.rows(text) for text in self._messages_of(statements)][-1]
-        with self.dbapi.cursor() as cursor, self.deadline():
-            cursor.execute("; ".join(statements), prepare=False)
-            while cursor.description is None and cursor.nextset():
-                pass
-            return list(cursor.fetchall())
+            return bool([self.rows(text) for text in self._messages_of(statements)][-1])
+        with self.deadline():
+            return bool(private.psycopg_run(self.native, "; ".join(statements)))
+
+    def _last_tag_of(self, statements: Sequence[str]) -> str:
+        """SQLAlchemy prepares each statement, and asyncpg itself does not."""
+        with self.deadline():
+            return str(self.dbapi.run_async(lambda native: native.execute("; ".join(statements))))
 
     def roll_back(self) -> None:
         if not self.is_autocommit:
@@ -164,11 +212,7 @@ class Driver:
             self.rows("ROLLBACK")
 
     @contextlib.contextmanager
-    def in_autocommit_mode(self) -> Iterator[None]:
-        """For a connection without a transaction. It needs psycopg."""
-        if self.is_autocommit:
-            yield
-            return
+    def _in_autocommit_mode(self) -> Iterator[None]:
         self.dbapi.autocommit = True
         try:
             yield
@@ -176,12 +220,19 @@ class Driver:
             if not self.is_closed:
                 self.dbapi.autocommit = False
 
-    def can_prefix(self, cursor: Any) -> bool:
-        """Whether a statement in front of a query shares only its transaction and round trip."""
-        binds_in_client = hasattr(cursor, "mogrify") and not is_server_side(cursor)
-        if not self._sends_several or not binds_in_client or self.is_closed:
+    def can_join(self, cursor: Any) -> bool:
+        """Whether a statement joined to a query shares only its transaction and round trip."""
+        binds_in_client = hasattr(cursor, "mogrify")  # so it never prepares its text
+        if not (self._is_psycopg and binds_in_client) or is_server_side(cursor):
             return False
-        return self.is_autocommit and self.has_left_transaction
+        return bool(self._libpq.transaction_status == IDLE and self.dbapi.autocommit)
+
+    def with_begin(self, sql: str) -> str:
+        """Joins BEGIN to a statement, so that its cursor still has its result. See can_join().
+
+        A BEGIN takes the earlier statements of its text into its transaction.
+        """
+        return f"{sql}\n;BEGIN" if self.returns_each_result else f"BEGIN;\n{sql}"
 
     def _messages_of(self, statements: Sequence[str]) -> Sequence[str]:
         return ["; ".join(statements)] if statements and self._sends_several else statements
@@ -190,11 +241,6 @@ class Driver:
     def _sends_several(self) -> bool:
         """The server cannot prepare a text with several statements."""
         return self._is_psycopg and getattr(self.native, "prepare_threshold", None) != 0
-
-    @property
-    def returns_each_result(self) -> bool:
-        """Of a text with several statements. That is psycopg 3, unless SQLAlchemy adapts it."""
-        return self.dbapi is self.native and hasattr(self.native, "pgconn")
 
     @property
     def is_autocommit(self) -> bool:
@@ -242,113 +288,13 @@ def _for_psycopg(sql: str, *names: str) -> str:
     return sql
 
 
-def is_server_side(cursor: Any) -> bool:
-    """A cursor of psycopg has a name then, and SQLAlchemy marks those for asyncpg."""
-    return bool(getattr(cursor, "name", None) or getattr(cursor, "server_side", False))
+@functools.lru_cache
+def _numbered(sql: str, *names: str) -> str:
+    for number, name in enumerate(names, 1):
+        sql = re.sub(rf"\(:{name}\b", f"(${number}", sql)
+    return sql
 
 
-class LentCursor:
-    _cursor: Any
-    _statement: Enclose
-    _text: Text  # of the last statement
-
-    def __init__(self, cursor: Any, statement: Enclose) -> None:
-        vars(self).update(_cursor=cursor, _statement=statement, _text=text_of(""))
-
-    def __getattr__(self, name: str) -> Any:
-        member = getattr(self._cursor, name)
-        if name in WITH_SQL or name in WITHOUT_SQL:
-            return functools.partial(self._run, name)
-        if name == "copy":
-            return self._copy
-        if name == "stream":
-            return self._stream
-        if name in FETCHES and is_server_side(self._cursor):
-            return functools.partial(self._fetch, member)
-        return member
-
-    def __setattr__(self, name: str, value: object) -> None:
-        setattr(self._cursor, name, value)
-
-    def __iter__(self) -> Iterator[Any]:
-        return self._fetched_rows() if is_server_side(self._cursor) else iter(self._cursor)
-
-    def __next__(self) -> Any:
-        return next(self._cursor)
-
-    def __enter__(self) -> LentCursor:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._cursor.close()
-
-    def _run(self, method: str, *arguments: Any, **options: Any) -> Any:
-        sql = WITHOUT_SQL.get(method) or _sql_in(arguments, options)
-        vars(self).update(_text=self._text_of(sql))
-        result = self._execute(method, arguments, options)
-        return self if result is self._cursor else result
-
-    def _execute(self, method: str, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        with self._statement(self._text) as substitute:
-            if substitute is not None and arguments:
-                arguments = (substitute, *arguments[1:])
-            return getattr(self._cursor, method)(*arguments, **options)
-
-    @contextlib.contextmanager
-    def _copy(self, *arguments: Any, **options: Any) -> Iterator[Any]:
-        with self._statement(self._text_of(_sql_in(arguments, options))):
-            with self._cursor.copy(*arguments, **options) as copy:
-                yield copy
-
-    def _stream(self, *arguments: Any, **options: Any) -> Iterator[Any]:
-        with self._statement(self._text_of(_sql_in(arguments, options))):
-            yield from self._cursor.stream(*arguments, **options)
-
-    def _fetch(self, method: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
-        """The server runs the next part of the query only now."""
-        with self._statement(self._text):
-            return method(*arguments, **options)
-
-    def _fetched_rows(self) -> Iterator[Any]:
-        while rows := self.fetchmany(getattr(self._cursor, "itersize", ROWS_PER_FETCH)):
-            yield from rows
-
-    def _text_of(self, sql: Any) -> Text:
-        """The drivers also take bytes, and statements that are composed of parts."""
-        if hasattr(sql, "as_string"):
-            return text_of(sql.as_string(self._cursor))
-        return text_of(sql.decode(errors="replace") if isinstance(sql, bytes) else str(sql))
-
-
-def lend(cursor: Any, statement: Enclose, kind: type[LentCursor] = LentCursor) -> LentCursor:
-    """statement encloses each statement, and each fetch from the server."""
-    psycopg2 = sys.modules.get("psycopg2.extensions")
-    if psycopg2 is None or not isinstance(cursor, psycopg2.cursor):
-        return kind(cursor, statement)
-    lent = _also_of_type(cast(type, kind), psycopg2.cursor)(cursor, statement)
-    psycopg2.cursor.__init__(lent, cursor.connection)
-    return lent
-
-
-@functools.cache
-def _also_of_type(kind: type, native: type) -> type[LentCursor]:
-    """The functions of psycopg 2 in C, such as quote_ident, check the type of a cursor."""
-    hidden = {name for name in vars(native) if not name.startswith("__")}
-
-    return type(kind.__name__, (kind, native), {name: Hidden(name) for name in hidden})
-
-
-class Hidden:
-    """Hides an attribute of a base class, so that Python asks __getattr__()."""
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-
-    def __get__(self, instance: Any, owner: object = None) -> Any:
-        return self if instance is None else instance.__getattr__(self._name)
-
-
-def _sql_in(arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
-    if arguments:
-        return arguments[0]
-    return next((options[name] for name in ("query", "sql", "statement") if name in options), "")
+def _execute_of(statement: str, *names: str) -> str:
+    arguments = ", ".join(f"(:{name})" for name in names)
+    return f"EXECUTE {statement}({arguments})"

@@ -41,6 +41,14 @@ FUNCTION_CALL = re.compile(rf"\b(?!(?:{HARMLESS})\b)\w+\s*\(")
 ONLY_CALLS = re.compile(r"\s*(?:SELECT|CALL)\s+([\w.]+)\s*\((?!.*\bFROM\b)", re.I | re.DOTALL)
 MAY_MAKE_CONSTRAINT = re.compile(r"(CREATE|ALTER|DO|CALL)\b")
 ROW_LOCK = re.compile(r"\bFOR\s+(UPDATE|SHARE|NO|KEY)\b")
+# These have the same effect between BEGIN and COMMIT.
+WRAPPABLE = re.compile(r"[(\s]*(SELECT|INSERT|UPDATE|DELETE|MERGE|WITH|VALUES|TABLE|EXPLAIN)\b")
+WITHOUT_EFFECT = re.compile(
+    r"(SET|RESET|SHOW|LISTEN|UNLISTEN|SAVEPOINT|RELEASE|ROLLBACK|LOCK|DEALLOCATE|DISCARD)\b"
+)
+# The server sends a notification and fills a held cursor during COMMIT, after it has been asked
+# whether the transaction has written.
+ACTS_AT_COMMIT = re.compile(r"\ANOTIFY\b|\bPG_NOTIFY\b|\ADECLARE\b.*\bWITH\s+HOLD\b", re.DOTALL)
 CACHED_TEXTS = 500
 CACHED_LENGTH = 10_000  # characters
 
@@ -94,6 +102,27 @@ class Text:
     @functools.cached_property
     def locks_rows(self) -> bool:
         return any(ROW_LOCK.search(statement) for statement in self.statements)
+
+    @functools.cached_property
+    def acts_at_commit(self) -> bool:
+        return any(ACTS_AT_COMMIT.search(statement) for statement in self.statements)
+
+    @functools.cached_property
+    def is_without_effect(self) -> bool:
+        return all(WITHOUT_EFFECT.match(statement) for statement in self.statements)
+
+    @functools.cached_property
+    def is_wrappable(self) -> bool:
+        return len(self.statements) == 1 and bool(WRAPPABLE.match(self.statements[0]))
+
+    @functools.cached_property
+    def is_plain_read(self) -> bool:
+        """Whether it is a query that calls no function. It can still write through a view."""
+        return self.is_wrappable and self.writes is Writes.NO and not self.locks_rows
+
+    @functools.cached_property
+    def changes_rows(self) -> bool:
+        return self.writes is Writes.YES and not (self.begins_transaction or self.ends_transaction)
 
     @functools.cached_property
     def may_make_constraint(self) -> bool:

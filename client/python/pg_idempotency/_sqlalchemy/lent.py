@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
-from pg_idempotency._sql.driver import Hidden, is_server_side
+from pg_idempotency._sql.cursors import Hidden, is_server_side
 from pg_idempotency._sql.sql_text import Text, Writes, either_writes
 from pg_idempotency._sqlalchemy import private
 from pg_idempotency._transaction.batch import Batch, lend_batching

@@ -35,6 +35,7 @@ CALLS = {
 }
 # It takes the connection of the driver, and writes on it only where we see that.
 FRAMEWORK = ("sqlalchemy",)
+DRIVER = "pg_idempotency.driver"  # in the info of a connection
 UNSEEN_DRIVER = (
     "took the connection of an asynchronous driver where the package cannot mark the key, so a "
     "retry can repeat its writes. Use await connection.get_raw_connection()."
@@ -94,16 +95,20 @@ class EngineConnections(FollowedConnections):
             return self._run_on(connection, function)
 
     def _run_on[T](self, connection: Connection, function: Callable[[Query], T]) -> T:
-        # asyncpg prepares a statement in a round trip of its own. Only a transaction keeps a pooler
-        # such as PgBouncer from choosing another server for the next one.
-        level = "READ COMMITTED" if self._engine.dialect.driver == "asyncpg" else "AUTOCOMMIT"
-        alone = connection.execution_options(isolation_level=level)
-        driver = _driver_of(alone.connection, alone.dialect, self.store)
+        """Uses the driver, because a Connection would more than double the work of a statement."""
+        dialect = connection.dialect
+        driver = _driver_of(connection.connection, dialect, self.store)
         self.has_explicit_timeout = driver.has_explicit_timeout  # it can be the driver's own
 
         def query(sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
-            with driver.commit_deadline(self.store.wait_timeout), alone.begin():
-                return list(alone.execute(text(sql), dict(values)))
+            if driver.is_blocking_psycopg:
+                with private.sqlalchemy_handling_errors(connection, sql):
+                    _set_isolation_level(driver, dialect)
+                    return driver.rows_alone(sql, values, self.store.wait_timeout)
+            with driver.commit_deadline(self.store.wait_timeout):
+                with private.sqlalchemy_handling_errors(connection, sql):
+                    _set_isolation_level(driver, dialect)
+                    return _committed_rows(driver, _compiled(sql, dialect), values)
 
         return function(query)
 
@@ -143,9 +148,41 @@ class EngineConnections(FollowedConnections):
         DialectWatch(self, engine.dialect, has_keys).install()
 
 
+def _set_isolation_level(driver: Driver, dialect: Any) -> None:
+    """The connection is from our own pool, so it can keep that level."""
+    if driver.is_asyncpg:
+        # asyncpg prepares a statement in a round trip of its own. Only a transaction keeps a pooler
+        # such as PgBouncer from choosing another server for the next one.
+        dialect.set_isolation_level(driver.dbapi, "READ COMMITTED")
+    elif not driver.is_autocommit:
+        dialect.set_isolation_level(driver.dbapi, "AUTOCOMMIT")
+
+
+@functools.lru_cache(maxsize=100)
+def _compiled(sql: str, dialect: Any) -> Any:
+    return text(sql).compile(dialect=dialect)
+
+
+def _committed_rows(
+    driver: Driver, compiled: Any, values: Mapping[str, object]
+) -> Sequence[Sequence[Any]]:
+    """The pool rolls back after an error."""
+    is_positional = compiled.positional
+    parameters = tuple(values[name] for name in compiled.positiontup) if is_positional else values
+    with contextlib.closing(driver.dbapi.cursor()) as cursor:
+        cursor.execute(compiled.string, parameters)
+        rows = list(cursor.fetchall())
+    driver.dbapi.commit()
+    return rows
+
+
 def _driver_of(pooled: Any, dialect: Any, store: Store) -> Driver:
-    is_postgresql, timeout = dialect.name == "postgresql", store.database_timeout
-    return Driver(pooled.dbapi_connection, pooled.driver_connection, is_postgresql, timeout)
+    info, dbapi, timeout = pooled.info, pooled.dbapi_connection, store.database_timeout
+    driver: Driver | None = info.get(DRIVER)
+    if driver is None or driver.dbapi is not dbapi or driver.timeout_option != timeout:
+        driver = Driver(dbapi, pooled.driver_connection, dialect.name == "postgresql", timeout)
+        info[DRIVER] = driver
+    return driver
 
 
 def _address_of(engine: Engine) -> tuple[object, ...]:
@@ -197,8 +234,11 @@ class DialectWatch:
                 return execute(cursor, sql, *rest, **more)
             if private.sqlalchemy_is_server_side(context):
                 call = Call.BULK  # its rows come after this call
-            with watcher.statement(driver, text, call, self._has_keys):
-                return execute(cursor, sql, *rest, **more)
+            try:
+                with watcher.statement(driver, text, call, self._has_keys):
+                    return execute(cursor, sql, *rest, **more)
+            except Exception as error:
+                private.sqlalchemy_raise_as_adapter(driver.dbapi, error)
 
     def _commit(self, commit: Callable[[Any], None], pooled: Any) -> None:
         left_open = outer_commit.take_transaction(pooled)
@@ -216,7 +256,11 @@ class DialectWatch:
             watcher.note_end(driver)
             commit(pooled)
         else:
-            watcher.commit(self._driver_of(pooled), lambda: commit(pooled), self._has_keys)
+            driver = self._driver_of(pooled)
+            try:
+                watcher.commit(driver, lambda: commit(pooled), self._has_keys)
+            except Exception as error:
+                private.sqlalchemy_raise_as_adapter(driver.dbapi, error)
 
     def _roll_back(self, roll_back: Callable[[Any], None], pooled: Any) -> None:
         if left_open := outer_commit.take_transaction(pooled):

@@ -3,10 +3,11 @@
 tests/versions.sh tests these uses with the oldest and the newest versions.
 """
 
+import contextlib
 import functools
 import sys
-from collections.abc import Callable
-from typing import Any, Protocol
+from collections.abc import Callable, Iterator
+from typing import Any, NoReturn, Protocol
 
 
 def sqlalchemy_connection(engine: Any, pooled: Any) -> Any:
@@ -33,6 +34,26 @@ def sqlalchemy_pool_like(pool: Any, is_async: bool) -> Any:
     if is_async:
         like.dispatch.connect.for_modify(like.dispatch)._set_asyncio()
     return like
+
+
+@contextlib.contextmanager
+def sqlalchemy_handling_errors(connection: Any, sql: str) -> Iterator[None]:
+    """Does what Connection.execute() does with an error of the driver.
+
+    It raises SQLAlchemy's exception, and replaces all connections of the pool after a lost one.
+    """
+    try:
+        yield
+    except BaseException as error:
+        connection._handle_dbapi_exception(error, sql, None, None, None)
+        raise
+
+
+def sqlalchemy_raise_as_adapter(dbapi: Any, error: Exception) -> NoReturn:
+    """Raises an error of asyncpg as SQLAlchemy's adapter would, and any other one as it is."""
+    if type(error).__module__.startswith("asyncpg."):
+        dbapi._handle_exception(error)
+    raise error
 
 
 def sqlalchemy_pooled_of(context: Any) -> Any:

@@ -13,7 +13,7 @@ import contextvars
 import dataclasses
 import re
 import weakref
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from pg_idempotency._base.log import warn_once
@@ -60,14 +60,9 @@ _by_connection: weakref.WeakKeyDictionary[Any, Settings] = weakref.WeakKeyDictio
 _taken_over: weakref.WeakSet[Any] = weakref.WeakSet()  # transactions with work of another request
 
 
-@contextlib.contextmanager
-def keeping_settings() -> Iterator[None]:
+def keeping_settings() -> contextlib.AbstractContextManager[object]:
     """Encloses a request. A session can outlive it, but its tenant must not."""
-    token = _interrupted.set({})
-    try:
-        yield
-    finally:
-        _interrupted.reset(token)
+    return _interrupted.set({})
 
 
 def share_open_sessions() -> None:

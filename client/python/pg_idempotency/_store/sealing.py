@@ -33,6 +33,7 @@ FINGERPRINT_SIZE = 32
 PLAIN, DEFLATED = b"p", b"z"
 DEFLATE_FROM = 512  # bytes
 RAW_DEFLATE = -zlib.MAX_WBITS
+ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 # The names are in lowercase, and a value has one character per byte.
 type HeaderLines = Sequence[tuple[str, str]]
@@ -42,7 +43,7 @@ class Unreadable(Exception):
     """A sealed value has been changed, or belongs to another row."""
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class Row:
     """The facts that a sealed value is bound to, so that a copy is useless in any other row."""
 
@@ -66,7 +67,7 @@ class Secret:
 
     def seal(self, row: Row, headers: HeaderLines, body: bytes) -> bytes:
         kind, content = _packed(body)
-        line = json.dumps(headers, ensure_ascii=False, separators=(",", ":"))
+        line = ENCODER.encode(headers)
         plaintext = b"".join((kind, line.encode(errors="backslashreplace"), b"\n", content))
         nonce = os.urandom(NONCE_SIZE)
         ciphertext = self._cipher_of(row).encrypt(nonce, plaintext, self._associated_data(row))
@@ -137,9 +138,11 @@ _secret_of = functools.lru_cache(maxsize=64)(Secret)
 
 def _entries_of(setting: object) -> list[bytes]:
     """The setting is a text with commas, or a list as for SECRET_KEY_FALLBACKS."""
+    if not setting:
+        return []
     if isinstance(setting, (list, tuple)):
         return [entry for item in setting for entry in _entries_of(item)]
-    entries = (entry.strip() for entry in _bytes_of(setting or "").split(b","))
+    entries = map(bytes.strip, _bytes_of(setting).split(b","))
     return [entry for entry in entries if entry]
 
 

@@ -62,6 +62,8 @@ BODY_AFTER_LOCK_TIMEOUT = f"""CASE
   WHEN pg_catalog.set_config('lock_timeout', '{{:.0f}}ms', true) IS NOT NULL THEN {BODY} END"""
 SHORT_LOCK_TIMEOUT = "pg_catalog.set_config('lock_timeout', '200ms', true) IS NOT NULL"
 
+ENCODER = json.JSONEncoder(ensure_ascii=False)
+NEEDS_ESCAPE = re.compile(rb"[\\\x80-\xff]")
 MISSING_OBJECT = ("42883", "42P01", "3F000", "IK005")
 INSUFFICIENT_PRIVILEGE = "42501"
 NEEDS_UPDATE = (
@@ -92,7 +94,7 @@ class Functions:
     checks: Checks
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class Reply:
     """The row that both functions return."""
 
@@ -130,7 +132,7 @@ class Reply:
         return document
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class Facts:
     """The arguments response and body of idempotency_close."""
 
@@ -147,7 +149,7 @@ class Facts:
         return Facts({**self.members, **given}, self.body)
 
 
-@dataclasses.dataclass(frozen=True)
+@dataclasses.dataclass
 class Marks:
     """The queries that mark one attempt. They have no parameters, and return a row if they mark."""
 
@@ -185,7 +187,7 @@ class Store:
 
     def marks_of(self, claim: str) -> Marks:
         members = json.loads(claim)
-        ids = ", ".join(literal(members[name]) for name in ("principal_id", "key", "attempt"))
+        ids = ", ".join([literal(members[name]) for name in ("principal_id", "key", "attempt")])
         call = f"{self._last_schema}.idempotency_mark({ids}"
         return Marks(
             if_written=f"SELECT 1 WHERE {call})",
@@ -261,9 +263,9 @@ def current_role(query: Query) -> str:
 
 def _argument(value: Members | str) -> str:
     """Writes members or a JSON text in bytea's escape format, which is ASCII and stays readable."""
-    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    text = value if isinstance(value, str) else ENCODER.encode(value)
     utf_8 = text.encode(errors="backslashreplace")
-    return re.sub(rb"[\\\x80-\xff]", lambda byte: b"\\%o" % ord(byte[0]), utf_8).decode()
+    return NEEDS_ESCAPE.sub(lambda byte: b"\\%o" % ord(byte[0]), utf_8).decode()
 
 
 def _version_in(query: Query, schema: str) -> str:
@@ -287,6 +289,6 @@ def _reply_of(
     has_deferrable_constraints: bool = False,
 ) -> Reply:
     content = None if body is None else bytes(body)
-    parsed = json.loads(bytes(headers or b"{}"))
+    parsed = json.loads(str(headers, "utf-8")) if headers else {}
     claim_text = None if claim is None else bytes(claim).decode()
     return Reply(next_step, status, parsed, content, claim_text, has_deferrable_constraints)

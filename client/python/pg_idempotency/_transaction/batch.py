@@ -6,16 +6,16 @@ asyncpg has no way to do that. With psycopg 2 it is only safe if the handler's s
 import abc
 import datetime
 import decimal
-import functools
-import inspect
 import re
 import sys
 import uuid
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from pg_idempotency._sql.driver import Driver, LentCursor, is_server_side, lend
+from pg_idempotency._sql import private
+from pg_idempotency._sql.cursors import LentCursor, is_server_side, lend
+from pg_idempotency._sql.driver import Driver
 from pg_idempotency._sql.sql_text import Text, Writes
 
 DATA_STATEMENT = re.compile(r"[(\s]*(SELECT|INSERT|UPDATE|DELETE|MERGE|WITH)\b")
@@ -82,7 +82,7 @@ class Pipeline(Batch):
                     self._queue(pipeline)
                 except Exception as error:  # or psycopg would log that it has skipped the rest
                     errors.append(error)
-                _end_without_flush(pipeline)
+                private.psycopg_end_without_flush(pipeline)
         except Exception as error:
             errors.append(error)
         if errors:
@@ -91,44 +91,10 @@ class Pipeline(Batch):
 
     def _queue(self, pipeline: Any) -> None:
         for statement in self._before:
-            self._queue_ours(pipeline, statement)
+            private.psycopg_queue(self._driver.native, pipeline, statement)
         self._cursor.execute(*self._arguments)
         if self._after is not None:
-            self._queue_ours(pipeline, self._after)
-
-    def _queue_ours(self, pipeline: Any, statement: str) -> None:
-        """libpq keeps it for the next packet, whereas a cursor would wake the server for it."""
-        encoding = "ascii" if statement.isascii() else self._driver.native.info.encoding
-        pipeline.pgconn.send_query_params(statement.encode(encoding), None)
-        pipeline.result_queue.append(None)  # psycopg raises its error, and drops any other result
-
-
-def _end_without_flush(pipeline: Any) -> None:
-    """Newer versions of psycopg end a pipeline with Sync and Flush, although Sync flushes too.
-
-    Each message stops the server's timer for idle_in_transaction_session_timeout, and only Sync
-    starts it again. So a handler that hangs would keep its key and its locks.
-    """
-    fetch = pipeline._fetch_gen
-
-    def send_and_fetch(flush: bool) -> Iterator[Any]:
-        # The end of a large statement is still in the buffer of libpq.
-        if pipeline.pgconn.status == sys.modules["psycopg.pq"].ConnStatus.OK:
-            yield from sys.modules["psycopg.generators"].send(pipeline.pgconn)
-        yield from fetch(flush=False)
-
-    pipeline._fetch_gen = send_and_fetch
-
-
-@functools.cache
-def _has_known_pipelines() -> bool:
-    """We need a method, a queue and a function that psycopg does not document."""
-    kind = sys.modules["psycopg"].Pipeline
-    fetch = getattr(kind, "_fetch_gen", None)
-    is_known = fetch is not None and list(inspect.signature(fetch).parameters) == ["self", "flush"]
-    can_send = hasattr(sys.modules.get("psycopg.generators"), "send")
-    has_queue = any("result_queue" in getattr(base, "__annotations__", ()) for base in kind.__mro__)
-    return is_known and can_send and has_queue and kind.is_supported()
+            private.psycopg_queue(self._driver.native, pipeline, self._after)
 
 
 def _cause_of_skipping(error: BaseException) -> BaseException:
@@ -209,7 +175,7 @@ def batch_of(driver: Driver, cursor: Any, text: Text, arguments: tuple[Any, ...]
         is_safe = text.writes is Writes.NO and not has_quoted_value
         return PrefixedRead(driver, cursor, arguments) if is_safe else None
     if _has_execute_of(cursor, "psycopg", "Cursor"):
-        is_free = _has_known_pipelines() and not driver.native.pgconn.pipeline_status
+        is_free = private.psycopg_has_known_pipelines() and not driver.native.pgconn.pipeline_status
         # In a pipeline, the server would take that for a parameter.
         is_safe = is_free and "$" not in text.statements[0]
         return Pipeline(driver, cursor, arguments) if is_safe else None

@@ -439,7 +439,7 @@ class Guard:
         if not is_unprotected:
             self._enter(work, None)
         try:
-            self.driver.for_handler().rows(check)
+            self.driver.for_handler.rows(check)
         except Exception as error:
             self._note_failed_check(error)
             self._check_cause(work, error)
