@@ -19,4 +19,5 @@ def flask_new_stream(request: Any) -> Any:
 
 def flask_read_body(request: Any) -> bytes | None:
     """The body if somebody has read and kept it, or else None."""
-    return vars(request).get("_cached_data")
+    body: bytes | None = vars(request).get("_cached_data")
+    return body
