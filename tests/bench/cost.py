@@ -35,6 +35,10 @@ class Case:
     mode: str
     trips: Trips
 
+    @property
+    def has_pool_for_keys(self) -> bool:
+        return self.way == AT_MOST_ONCE or self.way == OWN and self.library in ("FastAPI", "Flask")
+
 
 def rails_has(method: str) -> bool:
     adapter = "ActiveRecord::ConnectionAdapters::AbstractAdapter"
@@ -223,12 +227,11 @@ def passes(server: Server, installation: str, cases: list[Case], watches: bool) 
 
 def main(pattern: str = "") -> None:
     cases = [case for case in CASES if re.search(pattern, case.title)]
-    # AtMostOnce does not watch the handler, so other tables cannot matter. It gets a database of
-    # its own, because the session of its pool would report its reads during the turn of
-    # another case.
+    # A library with a pool for its keys gets another database, and no count of its catalog reads,
+    # because the session of that pool would report its reads during the turn of another case.
     groups = {
-        True: [case for case in cases if case.way != AT_MOST_ONCE],
-        False: [case for case in cases if case.way == AT_MOST_ONCE],
+        True: [case for case in cases if not case.has_pool_for_keys],
+        False: [case for case in cases if case.has_pool_for_keys],
     }
     with tempfile.TemporaryDirectory() as work:
         Path(work).chmod(0o755)

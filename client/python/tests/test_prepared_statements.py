@@ -74,7 +74,7 @@ def test_view_can_drop_our_statements(server_log: Log, service: Any, command: st
 
     write_orders(service)
     for statement in READ, insert("order"):
-        assert server_log().count(f"statement: {statement}") == REQUESTS
+        assert server_log().count(statement) == REQUESTS
     assert server_log().count("does not exist") == 1
 
 
@@ -100,7 +100,7 @@ def test_begin_joins_the_first_write_except_with_citus(
     monkeypatch.setattr("pg_idempotency._django.own_commits.FIND_CITUS", find_citus)
     service.handle(write_order)
     write_orders(service, requests=1)
-    assert (f"statement: {insert('order')}\n\t;BEGIN" in server_log()) != has_citus
+    assert ("statement: BEGIN\n" in server_log()) == has_citus
 
 
 @pytest.mark.parametrize("kind", ["fastapi-async"])
