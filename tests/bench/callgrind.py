@@ -38,9 +38,13 @@ def total_in_library(dump: Path, file_name: str) -> int:
     return total
 
 
-def wrapper_for(folder: Path) -> list[str]:
-    """The command that runs a program so that count() can measure it. Until then it is faster."""
+def wrapper_for(folder: Path, left_out: Sequence[str] = ()) -> list[str]:
+    """The command that runs a program so that count() can measure it. Until then it is faster.
+
+    The functions whose names match a pattern in left_out do not count, nor does what they call.
+    """
     options = ["--instr-atstart=no", "--trace-children=yes", "--fair-sched=yes"]
+    options += [*(f"--toggle-collect={pattern}" for pattern in left_out), "--collect-atstart=yes"]
     return ["valgrind", "--tool=callgrind", *options, f"--callgrind-out-file={folder}/counts.%p"]
 
 

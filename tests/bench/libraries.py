@@ -41,7 +41,7 @@ class Lengths(NamedTuple):
 
 USUAL_LENGTHS = Lengths(30, 20)
 # These compile a function only after many calls, and collect their garbage in large steps.
-LENGTHS = {"Express": Lengths(2500, 150), "Go": Lengths(100, 400), "Java": Lengths(500, 400)}
+LENGTHS = {"Express": Lengths(200, 50), "Go": Lengths(100, 400), "Java": Lengths(500, 400)}
 VARIABLES = {
     # With several processors, idle threads spin. Callgrind fails at the signals that preempt.
     "Go": {"GOMAXPROCS": "1", "GODEBUG": "asyncpreemptoff=1"},
@@ -53,6 +53,28 @@ VARIABLES = {
         # Compiled code tests for null by a fault, whose handler needs exact registers.
         "VALGRIND_OPTS": "--px-default=allregs-at-mem-access --px-file-backed=sp-at-mem-access",
     },
+}
+
+# One collection or compilation costs Node as much as many requests, so chance would decide the
+# count. With these options it has one thread, compiles early, and needs no collection. It stops at
+# the compiler Maglev, because Turbofan would take minutes under callgrind.
+STEADY_NODE = [
+    "--predictable",
+    "--no-turbofan",
+    "--invocation-count-for-maglev=20",
+    "--invocation-count-for-maglev-with-delay=20",
+    "--minimum-invocations-after-ic-update=20",
+    "--min-semi-space-size=256",
+    "--initial-old-space-size=1024",
+    "--no-memory-reducer",
+]
+OPTIONS = {"Express": STEADY_NODE}
+# A few functions become hot only after the warm-up.
+LEFT_OUT = {
+    "Express": [
+        "v8::internal::Compiler::CompileOptimized(*)",
+        "v8::internal::baseline::BaselineBatchCompiler::CompileBatch(*)",
+    ]
 }
 
 
@@ -76,7 +98,7 @@ class Counter:
             database = Database(self.folder, database_of(variant))
             stack.enter_context(contextlib.closing(database))
             database.row(END_SESSIONS)
-            wrapper = callgrind.wrapper_for(self.folder)
+            wrapper = callgrind.wrapper_for(self.folder, LEFT_OUT.get(variant.library, []))
             service = stack.enter_context(
                 running_service(
                     *(variant.library, variant.way, database),
@@ -85,6 +107,7 @@ class Counter:
                     variables=VARIABLES.get(variant.library),
                     wrapper=wrapper,
                     programs=OPTIMIZED_BUILD,
+                    options=OPTIONS.get(variant.library, []),
                 )
             )
             client = stack.enter_context(service.connect())

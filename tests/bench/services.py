@@ -165,11 +165,12 @@ def running_service(
     variables: dict[str, str] | None = None,
     wrapper: Sequence[str] = (),
     programs: Path = BUILD,
+    options: Sequence[str] = (),
 ) -> Iterator[Service]:
     """It does not wait for the service, so that several can start at once.
 
     The wrapper is a command that runs the service, such as valgrind. The services in C++ come
-    from the build folder programs.
+    from the build folder programs. The options go to the service's program, such as node.
     """
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -202,7 +203,8 @@ def running_service(
         }
         log = folder / "log"
         with log.open("w") as output:
-            command = [*wrapper, *command_of(library, connections, python, programs)]
+            program, *arguments = command_of(library, connections, python, programs)
+            command = [*wrapper, program, *options, *arguments]
             process = subprocess.Popen(
                 command, cwd=folder, env=environment, stdout=output, stderr=output
             )
