@@ -9,10 +9,19 @@
  * @returns {Promise<Result | false>}
  */
 function within(milliseconds, event) {
-  /** @type {NodeJS.Timeout} */
-  let timer;
-  const end = new Promise((resolve) => (timer = setTimeout(resolve, milliseconds, false)));
-  return Promise.race([event, end]).finally(() => clearTimeout(timer));
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(() => resolve(false), milliseconds);
+    event.then(
+      (result) => {
+        clearTimeout(timer);
+        resolve(result);
+      },
+      (error) => {
+        clearTimeout(timer);
+        reject(error);
+      },
+    );
+  });
 }
 
 /** Lets a limited number of callers in. The others wait in the order of their arrival. */

@@ -49,7 +49,8 @@ class Attempt {
   }
 
   get isWatched() {
-    return performance.now() < this.#watchedUntil;
+    const until = this.#watchedUntil;
+    return Number.isFinite(until) ? performance.now() < until : until > 0;
   }
 
   get hasResponded() {

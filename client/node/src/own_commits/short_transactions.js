@@ -15,7 +15,7 @@ const { Queue, within } = require('../base/waiting.js');
 
 // A stricter level would make concurrent retries fail, where they should wait.
 const BEGIN = { text: 'BEGIN ISOLATION LEVEL READ COMMITTED' };
-const COMMIT = { text: 'COMMIT' };
+const COMMIT = { name: 'idempotency_commit', text: 'COMMIT' };
 /** The milliseconds after which we stop waiting for the pool alone. */
 const POOL_PATIENCE = 500;
 /** The milliseconds that the pool gets after the server has refused a spare connection. */
@@ -125,31 +125,6 @@ class Spare {
   }
 }
 
-/**
- * @param {Pool} pool
- * @param {Loan} loan
- * @param {(driver: Driver) => Promise<Row[]>} work
- * @returns {Promise<{ rows: Row[] } | { discardedAfter: unknown }>} the rows, or the error of a
- *   read-only connection that is gone now
- */
-async function use(pool, { client, release }, work) {
-  let isSpoiled = false;
-  let driver;
-  try {
-    driver = Driver.of(client);
-    driver.attach();
-    return { rows: await work(driver) };
-  } catch (error) {
-    await driver?.run([{ text: 'ROLLBACK' }]).catch(() => (isSpoiled = true));
-    if (!discardsAsReadOnly(pool, error)) throw withSqlstate(error, LOST);
-    isSpoiled = true;
-    return { discardedAfter: error };
-  } finally {
-    driver?.detach();
-    release(isSpoiled);
-  }
-}
-
 class ShortTransactions {
   #pool;
   #spare;
@@ -173,24 +148,38 @@ class ShortTransactions {
    * @param {(driver: Driver, rows: Row[]) => void} [onCommit] called while the connection is ours
    */
   run(statements, onCommit) {
-    const work = async (/** @type {Driver} */ driver) => {
-      this.hasQueryTimeout = driver.hasQueryTimeout;
-      const rows = (await driver.run([BEGIN, ...statements, COMMIT])).slice(1, -1);
-      onCommit?.(driver, rows);
-      return rows;
-    };
     // These statements are not the handler's, so they are not watched.
-    return scope.run(undefined, async () => {
-      for (let retries = 0; ; retries++) {
-        const loan = await this.#take().catch((error) => {
-          throw withSqlstate(error, NO_CONNECTION);
-        });
-        const outcome = await use(this.#pool, loan, work);
-        if ('rows' in outcome) return outcome.rows;
+    return scope.run(undefined, () => this.#run([BEGIN, ...statements, COMMIT], onCommit));
+  }
+
+  /**
+   * @param {Statement[]} transaction
+   * @param {(driver: Driver, rows: Row[]) => void} [onCommit]
+   */
+  async #run(transaction, onCommit) {
+    for (let retries = 0; ; retries++) {
+      const { client, release } = await this.#take();
+      let isSpoiled = false;
+      let driver;
+      try {
+        driver = Driver.of(client);
+        driver.attach();
+        this.hasQueryTimeout = driver.hasQueryTimeout;
+        const rows = (await driver.run(transaction)).slice(1, -1);
+        onCommit?.(driver, rows);
+        return rows;
+      } catch (/** @type {any} */ error) {
+        await driver?.run([{ text: 'ROLLBACK' }]).catch(() => (isSpoiled = true));
+        const isReadOnly = discardsAsReadOnly(this.#pool, error);
+        isSpoiled ||= isReadOnly;
+        if (!isReadOnly && !error.isStale) throw withSqlstate(error, LOST);
         // With slow logins, the limit per second would never end this loop.
-        if (retries === DISCARDS_PER_SECOND) throw outcome.discardedAfter;
+        if (retries === DISCARDS_PER_SECOND) throw error;
+      } finally {
+        driver?.detach();
+        release(isSpoiled);
       }
-    });
+    }
   }
 
   /**
@@ -199,10 +188,20 @@ class ShortTransactions {
    * @returns {Promise<Loan>}
    */
   async #take() {
-    const pooled = this.#borrow();
-    const early = await within(this.#spare.isOpen ? 0 : POOL_PATIENCE, pooled);
-    if (early) return early;
+    try {
+      const pooled = this.#borrow();
+      const early = await within(this.#spare.isOpen ? 0 : POOL_PATIENCE, pooled);
+      return early || (await this.#takeFirst(pooled));
+    } catch (error) {
+      throw withSqlstate(error, NO_CONNECTION);
+    }
+  }
 
+  /**
+   * Takes whichever comes first: the connection of the pool or the spare one.
+   * @param {Promise<Loan>} pooled
+   */
+  async #takeFirst(pooled) {
     const spare = this.#spare.borrow().catch(async (error) => {
       await within(LAST_PATIENCE, pooled);
       throw error;

@@ -38,9 +38,12 @@ const ASK_IF_WRITTEN = `SELECT WHERE ${HAS_WRITTEN}`;
 const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark; ${ASK_IF_WRITTEN}`;
 // A transaction gets its id with its first write, and no such id is a valid UUID. A read-only
 // transaction would not do, because a function can catch the refusal and go on without its write.
-const FAIL_IF_WRITTEN =
-  'SELECT pg_catalog.txid_current_if_assigned()::pg_catalog.text::pg_catalog.uuid ' +
-  '/* pg-idempotency repeats the query if this fails */';
+const FAIL_IF_WRITTEN = {
+  name: 'idempotency_check',
+  text:
+    'SELECT WHERE pg_catalog.txid_current_if_assigned()::pg_catalog.text::pg_catalog.uuid ' +
+    'NOTNULL /* pg-idempotency repeats the query if this fails */',
+};
 const LACKS_CITUS = "SELECT WHERE pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL";
 // The answer to "SELECT WHERE" is its command tag, which no type parser of the application changes.
 const YES = 'SELECT 1';
@@ -234,10 +237,10 @@ class WatchedClient {
    */
   async #read(attempt, query) {
     // A worker of Citus would have committed its write before our check.
-    this.#lacksCitus ??= (await this.#wire.run([LACKS_CITUS])).tags.includes(YES);
+    this.#lacksCitus ??= (await this.#wire.runFirst(LACKS_CITUS)).tags[0] === YES;
     if (!this.#lacksCitus) return this.#commit(attempt, query);
 
-    const { result, tag, error } = await this.#wire.runBefore(query, [FAIL_IF_WRITTEN]);
+    const { result, tag, error } = await this.#wire.runChecked(query, FAIL_IF_WRITTEN);
     if (!error) return result;
     const hasWritten = tag !== undefined && error.code === INVALID_TEXT;
     if (hasWritten) return this.#commit(attempt, query);

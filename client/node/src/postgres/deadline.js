@@ -41,11 +41,12 @@ class Deadline {
 
   /**
    * Starts the clock, or starts it again.
-   * @param {number} [extra] milliseconds on top of the timeout
+   * @param {number} [extra] milliseconds on top of the timeout. Infinity stops the clock.
    * @param {string} [advice] for the message of a miss
    */
   start(extra = 0, advice = '') {
     this.stop();
+    if (extra === Infinity) return;
     const limit = Math.min(this.#timeout + extra, TIMER_MAX);
     const miss = () =>
       this.#onMiss(new NoReply(`PostgreSQL did not reply within ${limit} ms${advice}`));

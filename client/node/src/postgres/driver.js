@@ -23,7 +23,8 @@ const { Deadline, TIMER_MAX, timeoutOf } = require('./deadline.js');
  * @property {(status: string) => void} onReady the state of the transaction: I, T or E
  */
 /** @typedef {any[]} Query the arguments of client.query(), without a callback */
-/** @typedef {{ before: string[], after: string[] }} Commands of ours around a query */
+/** @typedef {{ before: string[], after: string[], check?: Check }} Commands ours, around a query */
+/** @typedef {Map<string, string>} Prepared the texts that the server keeps, by their names */
 /** @typedef {'idle' | 'open' | 'failed'} Status of the transaction on a connection */
 /**
  * @typedef {object} Shape
@@ -51,6 +52,7 @@ const BEHIND_QUERY =
   '. A query on which the application has given up may still be running. ' +
   'Set statement_timeout, so that PostgreSQL ends such queries.';
 const DROPS_PREPARED = ['DEALLOCATE ALL', 'DISCARD ALL'];
+const NOT_PREPARED = '26000';
 // Several statements, or a COPY.
 const NEEDS_SIMPLE_PROTOCOL = /;\s*\S|\bfrom\s+stdin\b/i;
 
@@ -67,15 +69,66 @@ class QueryReplaced extends Error {
 
 /**
  * @param {any} connection
- * @param {string[]} commands
+ * @param {Statement} statement
+ * @param {Prepared} [prepared] without it, the server keeps nothing
  */
-function sendCommands(connection, commands) {
-  for (const text of commands) {
+function sendStatement(connection, { text, values, name }, prepared) {
+  const statement = prepared && name;
+  if (!statement) {
     connection.parse({ text });
-    connection.bind();
-    connection.execute();
+  } else if (prepared.get(statement) !== text) {
+    connection.close({ type: 'S', name }); // after an error, the server may have it already
+    connection.parse({ text, name });
+    prepared.delete(statement);
+  }
+  connection.bind({ statement, values });
+  connection.execute();
+}
+
+/**
+ * A statement of ours that follows one query of the handler, and undoes that query if it fails. A
+ * function can deallocate it without our knowledge. So we bind it ahead of the query: if it is
+ * gone, the server skips the query, which is then safe to send again.
+ */
+class Check {
+  #statement;
+  #prepared;
+
+  /**
+   * @param {Statement & { name: string }} statement
+   * @param {Prepared | undefined} prepared
+   */
+  constructor(statement, prepared) {
+    this.#statement = statement;
+    this.#prepared = prepared;
+    this.isPrepared = prepared?.get(statement.name) === statement.text;
+  }
+
+  /** @param {any} connection */
+  sendAhead(connection) {
+    const { name } = this.#statement;
+    if (this.isPrepared) connection.bind({ portal: name, statement: name });
+  }
+
+  /** @param {any} connection */
+  send(connection) {
+    if (this.isPrepared) connection.execute({ portal: this.#statement.name });
+    else sendStatement(connection, this.#statement, this.#prepared);
   }
 }
+
+/** @type {WeakMap<object, object>} */
+const connectionsWithoutSync = new WeakMap();
+
+/**
+ * Versions of the driver send Sync at different times, but it has to follow our commands. So the
+ * driver's own methods get this view of a connection.
+ * @param {object} connection
+ */
+const withoutSync = (connection) =>
+  connectionsWithoutSync.getOrInsertComputed(connection, () =>
+    Object.assign(Object.create(connection), { sync() {}, flush() {} }),
+  );
 
 /** @param {any} client */
 function connectionOf({ connection }) {
@@ -152,10 +205,11 @@ class Batch {
   query_timeout;
   /** @type {any} The client sets it. */
   callback;
+  isSubmitted = false;
 
   /**
    * @param {Statement[]} statements
-   * @param {Map<string, string> | undefined} prepared the texts that the server has, by their names
+   * @param {Prepared | undefined} prepared
    * @param {{ deadline: Deadline, hasQueryTimeout: boolean }} limits
    */
   constructor(statements, prepared, { deadline, hasQueryTimeout }) {
@@ -181,19 +235,11 @@ class Batch {
 
   /** @param {any} connection */
   submit(connection) {
+    this.isSubmitted = true;
     this.#deadline.start(this.#extendsAt === 0 ? this.#extra : 0);
     connection.stream.cork?.();
-    for (const [index, { text, values, name }] of this.#statements.entries()) {
-      const statement = this.#prepared && name;
-      if (!statement) {
-        connection.parse({ text });
-      } else if (this.#prepared?.get(statement) !== text) {
-        connection.close({ type: 'S', name }); // after an error, the server may have it already
-        connection.parse({ text, name });
-        this.#prepared?.delete(statement);
-      }
-      connection.bind({ statement, values });
-      connection.execute();
+    for (const [index, statement] of this.#statements.entries()) {
+      sendStatement(connection, statement, this.#prepared);
       if (index + 1 === this.#extendsAt) connection.flush();
     }
     connection.sync();
@@ -218,7 +264,7 @@ class Batch {
   handleError(error) {
     const name = this.#running?.name;
     // The handler has deallocated it, or another version of the function returns other columns.
-    if (name && this.#prepared?.has(name) && ['26000', '0A000'].includes(error.code)) {
+    if (name && this.#prepared?.has(name) && [NOT_PREPARED, '0A000'].includes(error.code)) {
       this.#prepared.clear();
       error.isStale = true;
     }
@@ -246,6 +292,7 @@ function sharingQueryClass(Query) {
     #ahead;
     /** @type {any} The connection as the driver's own methods get it. */
     #connection;
+    #hasFailed = false;
 
     /** @type {string | undefined} That of the query, once it has succeeded. */
     tag;
@@ -268,6 +315,10 @@ function sharingQueryClass(Query) {
       this.query_timeout = query[0].query_timeout;
     }
 
+    requiresPreparation() {
+      return true;
+    }
+
     get result() {
       return this._result;
     }
@@ -277,19 +328,17 @@ function sharingQueryClass(Query) {
       this.isSubmitted = true;
       // The simple protocol, which this query would have used, has no binary results.
       if (!super.requiresPreparation()) this.binary = false;
-      this.requiresPreparation = () => true;
-      // Versions of the driver send Sync at different times. Here it has to follow our commands.
-      this.#connection = Object.assign(Object.create(connection), {
-        sync() {},
-        flush() {},
-        execute: (/** @type {unknown} */ portal) => {
-          connection.execute(portal);
-          sendCommands(connection, this.#commands.after);
-        },
-      });
+      const { before, after, check } = this.#commands;
+      this.#connection = withoutSync(connection);
       connection.stream.cork?.();
-      sendCommands(connection, this.#commands.before);
+      check?.sendAhead(connection);
+      for (const text of before) sendStatement(connection, { text });
       const error = super.submit(this.#connection);
+      // The driver reports a value that it cannot convert to handleError(), and sends no query.
+      if (!error && !this.#hasFailed) {
+        for (const text of after) sendStatement(connection, { text });
+        check?.send(connection);
+      }
       if (!error) connection.sync();
       connection.stream.uncork?.();
       return error;
@@ -322,6 +371,7 @@ function sharingQueryClass(Query) {
      * @param {unknown} connection
      */
     handleError(error, connection) {
+      this.#hasFailed = true;
       super.handleError(error, this.#connection ?? connection);
     }
   };
@@ -358,7 +408,7 @@ const drivers = new WeakMap();
 class Driver {
   /** @type {Observer | undefined} */
   #observer;
-  /** @type {Map<string, string> | undefined} */
+  /** @type {Prepared | undefined} */
   #prepared;
   #hadPipeline = false;
   #onLoss = (/** @type {Error} */ error) => {
@@ -414,6 +464,10 @@ class Driver {
     if (pid === this.client.processID) this.#prepared ??= new Map();
   }
 
+  get prepared() {
+    return this.#prepared;
+  }
+
   get hasQueryTimeout() {
     return Boolean(this.client.connectionParameters.query_timeout);
   }
@@ -427,12 +481,15 @@ class Driver {
     const deadline = deadlineFor(this.client);
     const { hasQueryTimeout } = this;
     const batch = new Batch(statements, this.#prepared, { deadline, hasQueryTimeout });
-    deadline.start(GRACE, BEHIND_QUERY); // the batch starts it again when its turn has come
     return new Promise((resolve, reject) => {
-      this.client.query(batch, (/** @type {unknown} */ error, /** @type {Row[]} */ rows) =>
-        error ? reject(error) : resolve(rows),
-      );
-    }).finally(() => deadline.stop());
+      this.client.query(batch, (/** @type {unknown} */ error, /** @type {Row[]} */ rows) => {
+        deadline.stop();
+        if (error) reject(error);
+        else resolve(rows);
+      });
+      // The batch starts the clock again when its turn has come.
+      if (!batch.isSubmitted) deadline.start(GRACE, BEHIND_QUERY);
+    });
   }
 
   /**
@@ -482,6 +539,8 @@ class Wire {
   /** @type {Status | undefined} */
   #status;
   #endedTransactions = 0;
+  /** How many statements the server has bound on this connection. */
+  #binds = 0;
   /** Whether the latest statement has failed, or was a rollback. */
   #isUndone = false;
   /** @type {PromiseWithResolvers<boolean> | undefined} See nextEnd(). */
@@ -503,6 +562,7 @@ class Wire {
       this.#isUndone = text === 'ROLLBACK'; // also the tag of a COMMIT after an error
     });
     connection.on('errorMessage', () => (this.#isUndone = true));
+    connection.on('bindComplete', () => this.#binds++);
     connection.once('end', () => this.#end?.resolve(false));
   }
 
@@ -615,14 +675,39 @@ class Wire {
   }
 
   /**
-   * Runs a plain query and then commands, in one round trip. They share an implicit transaction, so
-   * a command that fails undoes the query.
-   * @param {Query} query
-   * @param {string[]} after
+   * Runs the first command of ours on this connection. The same round trip finds out whether the
+   * server can keep our statements.
+   * @param {string} command
    */
-  runBefore(query, after) {
-    const via = { client: this.#client, send: this.#send };
-    return runSharing(via, query, this.shapeOf(query).text ?? '', { before: [], after });
+  async runFirst(command) {
+    const pid = Number(this.#client.processID) || 0;
+    const outcome = await this.run([command, `SELECT WHERE pg_catalog.pg_backend_pid() = ${pid}`]);
+    if (outcome.tags[1] === 'SELECT 1') Driver.of(this.#client).allowPrepared(pid);
+    return outcome;
+  }
+
+  /**
+   * Runs a plain query and then a check, in one round trip. They share an implicit transaction, so
+   * a check that fails undoes the query.
+   * @param {Query} query
+   * @param {Statement & { name: string }} statement the check
+   * @returns {Promise<Outcome>}
+   */
+  async runChecked(query, statement) {
+    const client = this.#client;
+    const text = this.shapeOf(query).text ?? '';
+    const prepared = canBeLed(client, query, text) ? Driver.of(client).prepared : undefined;
+    const check = new Check(statement, prepared);
+    const binds = this.#binds;
+    const commands = { before: [], after: [], check };
+    const outcome = await runSharing({ client, send: this.#send }, query, text, commands);
+    if (!outcome.error) prepared?.set(statement.name, statement.text);
+
+    const isGone =
+      check.isPrepared && outcome.error?.code === NOT_PREPARED && binds === this.#binds;
+    if (!isGone) return outcome;
+    prepared?.clear();
+    return this.runChecked(query, statement);
   }
 
   /**
@@ -635,7 +720,7 @@ class Wire {
   async beginAndRun(query, after) {
     const client = this.#client;
     const text = this.shapeOf(query).text ?? '';
-    const isShared = hasValidValues(query) && needsNoParse(client, query[0].name, text);
+    const isShared = canBeLed(client, query, text);
     if (!isShared) await this.#sendOwn('BEGIN');
     const before = isShared ? ['BEGIN'] : [];
     return runSharing({ client, send: this.#send }, query, text, { before, after });
@@ -679,6 +764,15 @@ const hasValidValues = ([first, values = first?.values]) => !values || Array.isA
  */
 const needsNoParse = (client, name, text) =>
   !name || client.connection.parsedStatements[name] === text;
+
+/**
+ * Whether messages of ours can go before a plain query in its round trip.
+ * @param {any} client
+ * @param {Query} query
+ * @param {string} text that of the query
+ */
+const canBeLed = (client, query, text) =>
+  hasValidValues(query) && needsNoParse(client, query[0].name, text);
 
 /**
  * Whether commands can go after a query in its round trip.
