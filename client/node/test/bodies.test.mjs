@@ -138,8 +138,8 @@ test('a body that cannot be decoded, or only to more than 64 MB, counts as it wa
   for (const body of [Buffer.from('plain'), gzipSync(Buffer.alloc(64 * MB + 1), { level: 1 })]) {
     const request = { method: 'POST', originalUrl: '/', body };
     assert.deepEqual(
-      await fingerprintsOf({ ...request, headers: { 'content-encoding': 'gzip' } }, []),
-      await fingerprintsOf({ ...request, headers: {} }, []),
+      (await fingerprintsOf({ ...request, headers: { 'content-encoding': 'gzip' } }, [])).hashes,
+      (await fingerprintsOf({ ...request, headers: {} }, [])).hashes,
     );
   }
 });

@@ -30,9 +30,34 @@ test('each vector of JSON has its fingerprint', () => {
   }
 });
 
+test('JSON with several million digits in a row has a fingerprint', () => {
+  const digits = '1'.repeat(8_000_000);
+  const of = (json) =>
+    fingerprintOf({
+      method: 'POST',
+      target: '/',
+      covered: coveredBody({ body: Buffer.from(json) }),
+    });
+  for (const form of ['[0.DIGITS]', '[DIGITS]', '["a DIGITS"]']) {
+    const [one, other] = ['1', '2'].map((last) => of(form.replace('DIGITS', digits + last)));
+    assert.match(one, /^[0-9a-f]{64}$/, form);
+    assert.notEqual(one, other, form);
+  }
+});
+
+test('a form has the hashes of older formats only on demand', async () => {
+  const headers = { 'content-type': 'application/x-www-form-urlencoded' };
+  const form = { method: 'POST', originalUrl: '/', headers, body: Buffer.from('b=1&a=2') };
+  const { hashes, olderHashes } = await fingerprintsOf(form, []);
+  const ofBytes = fingerprintOf({ method: 'POST', target: '/', covered: form.body });
+  assert.deepEqual([hashes.length, hashes.includes(ofBytes)], [1, false]);
+  assert.deepEqual(await olderHashes(), [ofBytes]);
+});
+
 async function assertFingerprintOfText(value) {
   const sent = { method: 'POST', originalUrl: '/', headers: { 'content-length': '1' } };
-  const of = (body) => fingerprintsOf({ ...sent, readableEnded: true, body }, []);
+  const of = async (body) =>
+    (await fingerprintsOf({ ...sent, readableEnded: true, body }, [])).hashes;
   const body = { z: value, a: 1 };
   assert.deepEqual(await of(body), await of(Buffer.from(jsonOf(body))));
 }
@@ -213,9 +238,7 @@ const servers = {
 for (const [name, serve] of Object.entries(servers)) {
   test(`${name}: a parsed body has the fingerprint of its bytes`, async (t) => {
     let vector;
-    const server = await serve(
-      async (req) => (await fingerprintsOf(req, vector.ignore)).fingerprint,
-    );
+    const server = await serve(async (req) => (await fingerprintsOf(req, vector.ignore)).hashes[0]);
     t.after(() => server.close());
     const wrong = [];
     for (vector of requests.filter((one) => !one.needs_bytes)) {

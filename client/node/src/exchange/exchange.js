@@ -316,12 +316,12 @@ class Exchange {
     try {
       // Read the body before entering the queue, so that a stalled upload cannot block its retry.
       const ignoredFields = [...(route.rules.ignoredFields ?? [])];
-      const hashes = await fingerprintsOf(request, ignoredFields, this.#shared.bodyLimits);
+      const fingerprints = await fingerprintsOf(request, ignoredFields, this.#shared.bodyLimits);
       this.#isSeenInPart = await isSeenInPart(request);
       const sealing = new Sealing(parts, {
         // Guests share their principal, so the hash of the guest's id tells them apart.
         owner: `${this.#principal}${identity.guest ? identity.user : ''}`,
-        hashes: [hashes.fingerprint, ...(hashes.older_fingerprints ?? [])],
+        ...fingerprints,
         hasKey: identity.key !== undefined || identity.form_keys !== undefined,
       });
       const keyedParts = { ...parts, opening: { ...identity, ...route.members }, sealing };

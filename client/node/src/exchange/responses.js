@@ -147,10 +147,14 @@ function adviseOperator(route, problem) {
   if (hasWrongFormat && !acceptsText) route.warn(WRONG_FORMAT);
 }
 
-/** @param {Pick<Response, 'body'>} response */
+/**
+ * The body, if it is a JSON object.
+ * @param {Pick<Response, 'body'>} response
+ */
 function documentOf({ body = '' }) {
   try {
-    return JSON.parse(String(body));
+    const text = String(body);
+    return /^\s*\{/.test(text) ? JSON.parse(text) : undefined;
   } catch {
     return undefined;
   }

@@ -34,6 +34,7 @@ class Sealing {
   #route;
   #owner;
   #hashes;
+  #olderHashes;
   /** @type {import('../base/sealing_format.js').Secret | undefined} None without a key. */
   #secret;
   /** What idempotency_open gets: the current fingerprint, followed by the older ones. */
@@ -42,14 +43,15 @@ class Sealing {
   /**
    * Throws if the request has a key, and the application has no secret.
    * @param {Pick<import('./exchange.js').Parts, 'shared' | 'route'>} parts
-   * @param {{ owner: string, hashes: string[], hasKey: boolean }} request its current hash is first
+   * @param {import('../http/body.js').Fingerprints & { owner: string, hasKey: boolean }} request
    */
-  constructor({ shared: { secrets, store }, route }, { owner, hashes, hasKey }) {
+  constructor({ shared: { secrets, store }, route }, { owner, hashes, olderHashes, hasKey }) {
     this.#secrets = secrets;
     this.#store = store;
     this.#route = route;
     this.#owner = owner;
     this.#hashes = hashes;
+    this.#olderHashes = olderHashes;
     if (!hasKey) return;
     this.#secret = secrets.first();
     this.#fingerprints = this.#keyedWith(this.#secret);
@@ -69,7 +71,7 @@ class Sealing {
       const reply = await call({ ...opening, ...members, sealed: true }, adoptions > 0);
       const stored = reply.next === 'send' && reply.claim && JSON.parse(reply.claim).fingerprint;
       if (!stored) return this.unseal(reply, opening.step);
-      if (adoptions === ADOPTIONS_MAX || !this.#adopt(stored)) return reply;
+      if (adoptions === ADOPTIONS_MAX || !(await this.#adopt(stored))) return reply;
     }
   }
 
@@ -121,13 +123,15 @@ class Sealing {
    * Goes on under the secret of a stored fingerprint. Returns false if we lack that secret.
    * @param {string} stored
    */
-  #adopt(stored) {
+  async #adopt(stored) {
     const label = labelOf(Buffer.from(stored, 'hex'));
     const secret = label ? this.#secrets.find(label) : this.#secrets.first();
     if (!secret) return false;
     // A plain hash reaches PostgreSQL only here, where the key has a plain one already.
     const candidates = label ? this.#keyedWith(secret) : this.#hashes;
-    this.#fingerprints = [candidates.includes(stored) ? stored : candidates[0]];
+    const isKnown =
+      candidates.includes(stored) || (!label && (await this.#olderHashes()).includes(stored));
+    this.#fingerprints = [isKnown ? stored : candidates[0]];
     this.#secret = secret;
     return true;
   }

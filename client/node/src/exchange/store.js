@@ -106,7 +106,7 @@ function replyOf([next, status, headers, body, claim]) {
   return {
     next: /** @type {Reply['next']} */ (next),
     status: status === null ? undefined : Number(status),
-    headers: JSON.parse(headers ?? '{}', asBytes),
+    headers: headers === null ? {} : JSON.parse(headers, asBytes),
     body: body === null ? undefined : Buffer.from(body, 'base64'),
     claim: claim ?? undefined,
   };

@@ -9,7 +9,7 @@ const { boundaryOf, bytesOf, percentDecoded, readForm, splitOnce } = require('./
 
 /** @typedef {import('./parts.js').Form} Form */
 /** @typedef {{ method: string, path: string, query?: string }} Target */
-/** @typedef {Buffer & { exact?: string }} Covered if JSON has long numbers, exact has their digits */
+/** @typedef {Buffer & { exact?: string }} Covered exact has the digits of long numbers */
 /** @typedef {{ name: string, items: string[] }} Line */
 
 const ALWAYS_IGNORED = [

@@ -13,7 +13,10 @@ const MAY_BE_LONG = /(?<![\d.eE+"-])-?[\d.]{16}[\d.]*(?:[eE][+-]?\d+)?/g;
  * @param {string} number
  */
 function significantDigits(number) {
-  const digits = number.split(/e/i, 1)[0].replace('.', '').replace(/^[-0]+/, '');
+  const digits = number
+    .split(/e/i, 1)[0]
+    .replace('.', '')
+    .replace(/^[-0]+/, '');
   let length = digits.length;
   while (digits[length - 1] === '0') length--;
   return digits.slice(0, length);

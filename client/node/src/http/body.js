@@ -31,6 +31,12 @@ const {
 const { coveredStream, isLarge, largeUploadOf } = require('./upload.js');
 
 /** @typedef {import('./messages.js').Request} Request */
+/**
+ * @typedef {object} Fingerprints
+ * @property {string[]} hashes those that a sealed row can have, the current one first
+ * @property {() => Promise<string[]>} olderHashes computes those that only a plain row can have.
+ *   Call it before endBody().
+ */
 
 const BODY_IS_GONE =
   'the body of this request is not available, because earlier code has read from it. Run this ' +
@@ -305,24 +311,43 @@ async function coveredOf(request, sent, ignoredFields) {
 }
 
 /**
- * The fingerprint of a request with this body, and then those that an older key can have.
  * @param {Request} request
  * @param {unknown} body
  * @param {string[]} ignoredFields
  */
-async function fingerprintsWith(request, body, ignoredFields) {
+async function hashWith(request, body, ignoredFields) {
   const target = targetOf(request.method, request.originalUrl);
-  const without = async (/** @type {string[]} */ ignored) => {
-    const covered = await coveredOf(request, body, ignored);
-    return Buffer.isBuffer(covered)
-      ? hashOf({ ...target, covered })
-      : hashOfStream({ ...target, covered });
-  };
-  const all = [await without(ignoredFields)];
-  if (hasParts(request) || request.originalUrl.endsWith('?'))
-    all.push(...(await olderFingerprintsOf(request, body)));
-  if (ignoredFields.length > 0) all.push(await without([])); // the key may be older than the rule
-  return all;
+  const covered = await coveredOf(request, body, ignoredFields);
+  return Buffer.isBuffer(covered)
+    ? hashOf({ ...target, covered })
+    : hashOfStream({ ...target, covered });
+}
+
+/**
+ * @param {Request} request
+ * @param {unknown[]} bodies
+ * @param {string[]} ignoredFields
+ */
+async function hashesOf(request, bodies, ignoredFields) {
+  /** @type {Set<string>} */
+  const hashes = new Set();
+  for (const body of bodies) {
+    hashes.add(await hashWith(request, body, ignoredFields));
+    // The key may be older than the rule.
+    if (ignoredFields.length > 0) hashes.add(await hashWith(request, body, []));
+  }
+  return [...hashes];
+}
+
+/**
+ * @param {Request} request
+ * @param {unknown[]} bodies
+ */
+async function olderHashesOf(request, bodies) {
+  if (!hasParts(request) && !request.originalUrl.endsWith('?')) return [];
+  const hashes = [];
+  for (const body of bodies) hashes.push(...(await olderFingerprintsOf(request, body)));
+  return hashes;
 }
 
 /**
@@ -339,11 +364,10 @@ async function decodedBodyOf({ headers }, sent) {
 }
 
 /**
- * The members of the argument "request" of idempotency_open that say which request this is.
- * Throws ContentTooLarge.
+ * Says which request this is. Throws ContentTooLarge.
  * @param {Request} request
  * @param {string[]} ignoredFields
- * @returns {Promise<{ fingerprint: string, older_fingerprints?: string[] }>}
+ * @returns {Promise<Fingerprints>}
  */
 async function fingerprintsOf(request, ignoredFields, limits = new BodyLimits()) {
   const sent = await sentBodyOf(request);
@@ -362,13 +386,15 @@ async function fingerprintsOf(request, ignoredFields, limits = new BodyLimits())
     const needsParser = ignoredFields.length > 0 || isMultipart(request);
     if (!(error instanceof ContentTooLarge) || needsParser || !Buffer.isBuffer(covered))
       throw error;
-    return { fingerprint: hashOf({ ...targetOf(request.method, request.originalUrl), covered }) };
+    const hash = hashOf({ ...targetOf(request.method, request.originalUrl), covered });
+    return { hashes: [hash], olderHashes: async () => [] };
   }
-  const [fingerprint, ...older] = new Set([
-    ...(decoded ? await fingerprintsWith(request, decoded, ignoredFields) : []),
-    ...(await fingerprintsWith(request, sent, ignoredFields)),
-  ]);
-  return older.length > 0 ? { fingerprint, older_fingerprints: older } : { fingerprint };
+  // A library that does not decompress has stored the hash of the body as it was sent.
+  const bodies = decoded ? [decoded, sent] : [sent];
+  return {
+    hashes: await hashesOf(request, bodies, ignoredFields),
+    olderHashes: () => olderHashesOf(request, bodies),
+  };
 }
 
 module.exports = {
