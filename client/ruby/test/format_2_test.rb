@@ -1,5 +1,6 @@
 # Keys in format 2, which a service in Rails has stored, still replay.
 require_relative 'test_helper'
+require 'minitest/mock'
 
 class Format2Test < RequestTest
   ROWS = File.read(File.join(Server::ROOT, 'tests/formats/2/rows.sql'))
@@ -35,6 +36,13 @@ class Format2Test < RequestTest
     body = parts.map { |part| "--x\r\nContent-Disposition: form-data; #{part}\r\n" }.join
     response = retry_of('/upload', "#{KEY}4", 'multipart/form-data; boundary=x', "#{body}--x--\r\n")
     assert_equal '17 9', response.body
+  end
+
+  def test_a_new_key_needs_no_older_fingerprint
+    form = { 'CONTENT_TYPE' => 'application/x-www-form-urlencoded', input: 'b=1&a=2' }
+    Internal::OlderFingerprint.stub(:of, ->(*) { flunk 'it was computed' }) do
+      assert_outcome(201, %w[a], post(env: form) { add('a') })
+    end
   end
 
   private

@@ -1,4 +1,6 @@
 # The body of a request, and the part of it that the fingerprint covers.
+require 'cgi/escape'
+require 'cgi/util' if RUBY_VERSION < '3.5'
 require 'pg_idempotency/fingerprint/body_limits'
 require 'pg_idempotency/fingerprint/canonical_json'
 require 'pg_idempotency/fingerprint/field_search'
@@ -109,11 +111,14 @@ class PgIdempotency
     end
 
     def urlencoded_parts
-      urlencoded_bytes.split('&').reject(&:empty?).map do |pair|
-        name, _, value = pair.tr('+', ' ').partition('=')
-        Multipart::Part.new(name: Multipart.unescape(name), content: Multipart.unescape(value))
+      # CGI.unescape would overlook a plus sign after a percent sign at the end of a value.
+      urlencoded_bytes.tr('+', ' ').split('&').reject(&:empty?).map do |pair|
+        name, _, value = pair.partition('=')
+        Multipart::Part.new(unescape(name), nil, unescape(value))
       end
     end
+
+    def unescape(text) = CGI.unescape(text, Encoding::BINARY)
 
     def urlencoded_values(name, is_too_long)
       letters = name.bytes.map { |byte| format('(?:\x%<byte>02x|(?i:%%%<byte>02x))', byte: byte) }
@@ -121,7 +126,7 @@ class PgIdempotency
       return [] unless @input.match?(/&#{letters}=[^&]/, (3 * name.bytesize) + 3, first: '&')
       raise TooLarge if is_too_long
 
-      raw_values(letters).map { |value| Multipart.unescape(value.tr('+', ' ')) }
+      raw_values(letters).map { |value| unescape(value.tr('+', ' ')) }
     end
 
     # The fingerprint covers a form beyond the limits as bytes, so we read only its first value.

@@ -31,7 +31,7 @@ class PgIdempotency
       return unless head.match?(/content-disposition/i)
       return Part.new unless @parameter.match?(head)
 
-      head.size > CHUNK_SIZE ? Part.new(name: @name) : super
+      head.size > CHUNK_SIZE ? Part.new(@name) : super
     end
 
     def append(part, piece)

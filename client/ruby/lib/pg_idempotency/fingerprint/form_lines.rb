@@ -19,28 +19,42 @@ class PgIdempotency
 
     def lines(kind, parts, pointers)
       counts = Hash.new(-1)
-      named = parts.map { |part| [numbered(clean(part.name), counts), part] }
-      kept = named.reject { |name, _part| ignored?(name, pointers) }
-      sorted = kept.sort_by.with_index { |(name, _part), position| [name, position] }
-      sorted.map { |name, part| line(kind, name, part) }.join.b
+      named = parts.group_by { |part| numbered(clean(part.name), counts) }
+      kept(named.keys, pointers).sort.each_with_object(''.b) do |name, text|
+        named[name].each { |part| add_line(text, kind, name, part) }
+      end
     end
 
-    def line(kind, name, part)
+    # Only the pointers whose first step fits a name have to be compared with that name.
+    def kept(names, pointers)
+      by_first_step = pointers.group_by { |steps| steps.first.b }
+      wildcards = by_first_step.delete('*')
+      names.reject do |name|
+        first = name.partition('[').first
+        first.delete!(']') if first.include?(']')
+        ignored?(name, by_first_step[first]) || ignored?(name, wildcards)
+      end
+    end
+
+    def add_line(text, kind, name, part)
       file_name = part.file_name && clean(part.file_name).rpartition(%r{[/\\]}n).last
-      items = [name, file_name, part.content].compact.map { |item| " #{item.bytesize}:".b + item.b }
-      "#{kind}#{items.join}\n".b
+      text << kind
+      [name, file_name, part.content].each { |item| text << " #{item.bytesize}:" << item if item }
+      text << "\n"
     end
 
-    def clean(name) = name.gsub(/%22|%0D|%0A/n, BROWSER_ESCAPES)
+    def clean(name) = name.include?('%') ? name.gsub(/%22|%0D|%0A/n, BROWSER_ESCAPES) : name
 
     def numbered(name, counts)
-      return name if !name.include?('[]') && NUMBERED.match?(name)
+      return name if name.end_with?(']') && !name.include?('[]') && NUMBERED.match?(name)
 
       before, _, after = name.partition('[]')
       before + "[#{counts[before] += 1}]" + after
     end
 
     def ignored?(name, pointers)
+      return false if pointers.nil?
+
       names = name.delete(']').split('[', -1)
       pointers.any? do |steps|
         steps.zip(names).all? { |step, own| own && (step == '*' || step.b == own) }

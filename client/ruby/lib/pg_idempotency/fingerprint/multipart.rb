@@ -14,7 +14,7 @@ class PgIdempotency
     /mnx
 
     # A field has no file name. The content of a file is its SHA-256 in hexadecimal.
-    Part = Struct.new(:name, :file_name, :content, keyword_init: true)
+    Part = Struct.new(:name, :file_name, :content)
 
     def self.trim(text) = text[/[^ \t](?:.*[^ \t])?/mn] || ''
     def self.unescape(text) = text.gsub(/%\h\h/n) { |escape| escape[1, 2].hex.chr }
@@ -122,7 +122,7 @@ class PgIdempotency
 
       file_name = file_name_in(parameters)
       content = file_name.to_s.empty? ? ''.b : OpenSSL::Digest.new('SHA256')
-      Part.new(name: parameters['name'], file_name: file_name, content: content)
+      Part.new(parameters['name'], file_name, content)
     end
 
     def disposition_in(lines)

@@ -54,7 +54,7 @@ class PgIdempotency
 
       copy_input(limit: Input::LENGTH_MAX)
       keys = form_keys.map { |key| Keys.passable(key) }
-      hashes = fingerprints(ignored_fields)
+      hashes, older_hashes = fingerprints(ignored_fields)
       @is_partial = misses_bytes?
       @body = nil # the handler needs the memory
       @env['rack.input']&.rewind
@@ -62,6 +62,7 @@ class PgIdempotency
         form_keys: keys.presence,
         by_script: (true if keys.any? && Form.by_script?(@env)),
         hashes: hashes,
+        older_hashes: older_hashes,
         correlation_id: correlation_id }
     end
 
@@ -109,33 +110,34 @@ class PgIdempotency
       Fingerprint.of(@env['REQUEST_METHOD'], "#{path}?#{@env['QUERY_STRING'].to_s.b}", covered)
     end
 
+    # Returns the hashes that a sealed row can have, and a lambda for those of older formats.
     # A body beyond the limits is too costly to parse, so its retry has to send the same bytes. That
     # cannot work for an upload, whose boundary changes, or if a field has to stay out of the hash.
     def fingerprints(ignored_fields)
       decoded = ContentEncoding.decode(@env['HTTP_CONTENT_ENCODING'], Input.new(-> { input }))
-      parsed_fingerprints(decoded, ignored_fields)
+      hashes = hashes_of(body, ignored_fields) { input }
+      if decoded
+        rewound = -> { StringIO.new(decoded) }
+        hashes = hashes_of(body_from(rewound), ignored_fields, &rewound) | hashes
+      end
+      [hashes, -> { older_hashes }]
     rescue BodyLimits::Exceeded
       raise if ignored_fields.present? || body.multipart?
 
-      [fingerprint_of(decoded || Input.new(-> { input }))]
+      [[fingerprint_of(decoded || Input.new(-> { input }))], -> { [] }]
     end
 
-    # The first fingerprint is stored. The others match keys in older formats, or from before
-    # the route had ignored fields.
-    def parsed_fingerprints(decoded, ignored_fields)
-      as_sent = [fingerprint_of(body.covered), OlderFingerprint.of(@env, body)]
-      if ignored_fields.present?
-        as_sent.unshift(fingerprint_of(body_from(-> { input }, ignored_fields).covered))
-      end
-      (decoded_fingerprints(decoded, ignored_fields) + as_sent).uniq
+    # The first hash is stored. The second matches a key from before the route had ignored fields.
+    # The block returns a stream of the whole Body.
+    def hashes_of(whole, ignored_fields, &rewound)
+      bodies = [(body_from(rewound, ignored_fields) if ignored_fields.present?), whole]
+      bodies.compact.map { |one| fingerprint_of(one.covered) }.uniq
     end
 
-    def decoded_fingerprints(decoded, ignored_fields)
-      return [] unless decoded
-
-      [ignored_fields.to_a, []].uniq.map do |fields|
-        fingerprint_of(body_from(-> { StringIO.new(decoded) }, fields).covered)
-      end
+    def older_hashes
+      lend_input { [OlderFingerprint.of(@env, body_from(-> { input }))] }
+    rescue BodyLimits::Exceeded
+      []
     end
 
     def form_keys

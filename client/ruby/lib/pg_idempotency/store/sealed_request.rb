@@ -23,11 +23,11 @@ class PgIdempotency
     # The members for idempotency_open, without the fingerprints.
     attr_reader :members
 
-    # members has the plain hashes in the member hashes, the current one first. Raises Refused if
-    # there is no secret.
+    # members has the plain hashes in the member hashes, the current one first. Its older_hashes
+    # computes those that only a plain row can have. Raises Refused if there is no secret.
     def initialize(members, secrets, store, log)
-      @members = members.except(:hashes)
-      @hashes = members.fetch(:hashes)
+      @members = members.except(:hashes, :older_hashes)
+      @hashes, @older_hashes = members.fetch_values(:hashes, :older_hashes)
       @store = store
       @log = log
       @owner = Keys.owner(**members.slice(:user, :tenant, :guest))
@@ -115,8 +115,9 @@ class PgIdempotency
       end
 
       candidates = is_keyed ? keyed_with(secret) : @hashes
+      is_known = candidates.include?(stored) || (!is_keyed && @older_hashes.call.include?(stored))
       @secret = secret
-      @fingerprints = [candidates.include?(stored) ? stored : candidates.first]
+      @fingerprints = [is_known ? stored : candidates.first]
       true
     end
 
