@@ -22,7 +22,9 @@ class PgIdempotency
     end
 
     # Rack has several headers of one name as lines or as an array. Returns the bytes of each.
-    def lines_of(value) = Array(value).flatten.compact.flat_map { |text| text.to_s.b.split("\n") }
+    def lines_of(value)
+      value.is_a?(Array) ? value.flat_map { |inner| lines_of(inner) } : value.to_s.b.split("\n")
+    end
 
     # Each value is a string or an array.
     def map_values(headers, &block)

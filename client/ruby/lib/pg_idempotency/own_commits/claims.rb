@@ -25,7 +25,7 @@ class PgIdempotency
         @lease = lease
         @events = events
         @log = log
-        @connections = Connections.new(lease, store.key_wait, log)
+        @connections = Connections.new(lease, store, log)
         @retry = Retry.new
         @pause = FIRST_PAUSE_SECONDS
         @deadline = store.turns.deadline

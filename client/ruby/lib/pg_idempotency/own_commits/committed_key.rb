@@ -18,9 +18,14 @@ class PgIdempotency
       def marked_at_close? = false
       def commits_with?(_driver) = false
 
-      # The SQL that marks the key if the driver's transaction has written, or nil if the driver is
-      # connected to another database.
-      def mark_text(driver) = (@store.mark_text(claim) if driver.database == @database)
+      # Whether a transaction on the driver's connection can carry the mark.
+      def markable_on?(driver) = driver.database == @database
+
+      # The SQL that marks the key if its transaction has written.
+      def mark_text = @mark_text ||= @store.mark_text(claim)
+
+      # The same as a command for a Bundle on the driver's connection.
+      def mark_command(driver) = @store.prepared_mark(claim, driver.prepared) || mark_text
 
       def mark(lock_timeout)
         statement = @store.mark_text(claim, always: true, lock_timeout: lock_timeout)

@@ -13,10 +13,10 @@ class PgIdempotency
       POOL_WAIT_SECONDS = 0.1
       BEYOND_POOL = Mutex.new
 
-      # key_wait is the seconds for which a statement may wait for its key.
-      def initialize(lease, key_wait, log)
+      def initialize(lease, store, log)
         @lease = lease
-        @key_wait = key_wait
+        @store = store
+        @key_wait = store.key_wait
         @log = log
       end
 
@@ -33,16 +33,27 @@ class PgIdempotency
 
       # Like commit, on the given connection.
       def commit_on(adapter, driver, *statements)
-        rows = []
-        driver.batch(START, *statements, 'COMMIT', key_wait: @key_wait) do |result|
-          rows.concat(result.to_a)
-        end
-        rows.first
+        driver.prepared.note_use(driver, @store.frequent_texts)
+        first_row_of(driver, [START, *statements, 'COMMIT'])
       ensure
         clean_up(adapter, driver)
       end
 
       private
+
+      def first_row_of(driver, transaction)
+        row = nil
+        driver.batch(*transaction, key_wait: @key_wait, prepared: driver.prepared) do |result|
+          row ||= result[0] if result.ntuples.positive?
+        end
+        row
+      rescue PG::InvalidSqlStatementName
+        raise unless driver.prepared.any?
+
+        driver.prepared.forget
+        driver.run('ROLLBACK')
+        retry
+      end
 
       # A timeout must not leave an open transaction in the pool.
       def clean_up(adapter, driver)

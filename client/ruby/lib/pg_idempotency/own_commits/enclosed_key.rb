@@ -37,7 +37,7 @@ class PgIdempotency
       def committed? = false
       def marked_at_close? = @is_marked
       def commits_with?(driver) = @driver.same_connection?(driver)
-      def mark_text(_driver) = nil
+      def markable_on?(_driver) = false
 
       def mark(_lock_timeout)
         @is_marked = true

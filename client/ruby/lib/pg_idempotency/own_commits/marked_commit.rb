@@ -25,6 +25,7 @@ class PgIdempotency
       SERVER_VERSION_MIN = 100_000 # for txid_current_if_assigned
       MARK_POSITION = 2
       KEY_NOT_FOUND = 'IK008'.freeze
+      NOT_PREPARED = '26000'.freeze
       BRIEFLY = '200ms'.freeze
 
       def initialize(driver, attempt)
@@ -42,7 +43,7 @@ class PgIdempotency
       # Runs the statement of the block in a transaction, and returns its result. With the Bundle of
       # that statement, all of it takes one round trip.
       def around(bundle)
-        return or_roll_back(bundle) { run_bundled(bundle) } if bundle && mark_text
+        return or_roll_back(bundle) { run_bundled(bundle) } if bundle && markable?
 
         or_roll_back do
           @driver.run('BEGIN')
@@ -56,19 +57,31 @@ class PgIdempotency
 
       private
 
-      def mark_text = @attempt.key.mark_text(@driver)
-      def commands(text) = [CHECK, SAVEPOINT, mark_text, text]
+      def markable? = @attempt.key.markable_on?(@driver)
+      def commands(mark, text) = [CHECK, SAVEPOINT, mark, text]
 
       def run_bundled(bundle)
-        result, later = bundle.run(['BEGIN'], commands('COMMIT'))
-        after_commands(later, 'COMMIT')
+        mark = @attempt.key.mark_command(@driver)
+        result, later = bundle.run(['BEGIN'], commands(mark, 'COMMIT'))
+        deallocated?(later) ? commit_unprepared : after_commands(later, 'COMMIT')
         result
       end
 
-      def commit(text)
-        return mark_apart_and_commit(text) unless mark_text
+      def deallocated?(results)
+        mark_failed?(results) && results.last.error_field(PG::PG_DIAG_SQLSTATE) == NOT_PREPARED
+      end
 
-        after_commands(@driver.results(*commands(text)), text)
+      # The savepoint has kept the work of the handler's statement.
+      def commit_unprepared
+        @driver.prepared.forget
+        @driver.run("ROLLBACK TO #{SAVEPOINT}")
+        commit('COMMIT')
+      end
+
+      def commit(text)
+        return mark_apart_and_commit(text) unless markable?
+
+        after_commands(@driver.results(*commands(@attempt.key.mark_text, text)), text)
       end
 
       def after_commands(results, text)

@@ -25,13 +25,17 @@ class PgIdempotency
         |\ASELECT\s+1\z
       /ix
       QUERY = /\A[(\s]*(?:SELECT|INSERT|UPDATE|DELETE|MERGE|WITH|VALUES|TABLE|EXPLAIN|EXECUTE)\b/i
+      # Most texts are one such statement, which can be long. Its first word says enough.
+      USUAL_START = /\A(?:SELECT(?!\s+1\b)|INSERT|UPDATE|DELETE)\s/i
 
       module_function
 
       def of(text)
-        return :opaque if NOTIFIES.match?(text.b) # also in the body of DO
+        bytes = text.b
+        return :opaque if NOTIFIES.match?(bytes) # also in the body of DO
+        return :query if USUAL_START.match?(bytes) && !bytes.include?(';')
 
-        statements = text.b.gsub(SqlText::QUOTED, ' ').split(';').map(&:strip).reject(&:empty?)
+        statements = bytes.gsub(SqlText::QUOTED, ' ').split(';').map(&:strip).reject(&:empty?)
         return :commit if statements.size == 1 && COMMIT.match?(statements.first)
         return :opaque if statements.any?(OPAQUE)
         return :harmless if statements.all?(HARMLESS)

@@ -55,7 +55,7 @@ class PgIdempotency
 
       def in_transaction? = !@driver.pipeline? && (@driver.healthy? || @driver.failed?)
       def kind_of(text) = text.respond_to?(:to_str) ? StatementKind.of(text.to_str) : :opaque
-      def marked_commit = MarkedCommit.new(@driver, @attempt)
+      def marked_commit = @marked_commit ||= MarkedCommit.new(@driver, @attempt)
 
       def run_alone(kind, text)
         case kind

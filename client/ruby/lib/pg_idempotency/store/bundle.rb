@@ -12,7 +12,12 @@ class PgIdempotency
     # A pipeline takes one statement at a time and reads $1 as a parameter, so such a text stays
     # out.
     NEEDS_SIMPLE_PROTOCOL = /;|\$\d/
+    STRINGS = PG::TypeMapAllStrings.new
+    TEXT = 0
     SOURCES = File.dirname(__dir__) # the folder with all layers of the gem
+
+    # A command that PostgreSQL has prepared. Any other command is a text.
+    Prepared = Struct.new(:name, :parameters)
 
     # name and arguments are those of the handler's call on raw, a PG::Connection.
     def initialize(raw, name, arguments)
@@ -33,13 +38,13 @@ class PgIdempotency
     # commands fails, its error is the last result. Raises any other error.
     def run(before, after)
       @pipeline.run do
-        before.each { |command| @raw.send_query_params(command, []) }
+        before.each { |command| send_command(command) }
         if simple?
           @raw.send_query_params(@arguments.first, [])
         else
           @raw.public_send(SENDERS.fetch(@name), *@arguments)
         end
-        after.each { |command| @raw.send_query_params(command, []) }
+        after.each { |command| send_command(command) }
       end
       @pipeline.check if @pipeline.lost? || @pipeline.results.size <= before.size + 1
       result, *later = @pipeline.results.drop(before.size)
@@ -53,6 +58,12 @@ class PgIdempotency
     def ran?(tag) = @pipeline.results.any? { |result| result.cmd_status == tag }
 
     private
+
+    def send_command(command)
+      return @raw.send_query_params(command, []) if command.is_a?(String)
+
+      @raw.send_query_prepared(command.name, command.parameters, TEXT, STRINGS)
+    end
 
     def simple? = SIMPLE.include?(@name)
 

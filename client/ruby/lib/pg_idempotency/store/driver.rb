@@ -3,6 +3,7 @@ require 'timeout'
 require 'pg_idempotency/base/sql_text'
 require 'pg_idempotency/store/bundle'
 require 'pg_idempotency/store/pipeline'
+require 'pg_idempotency/store/prepared_statements'
 
 class PgIdempotency
   class Driver
@@ -30,10 +31,13 @@ class PgIdempotency
       WITH_NAME = %i[exec_prepared async_exec_prepared sync_exec_prepared
                      send_query_prepared].freeze
 
-      # The wrapper gets the arguments, a lambda that makes the call, and a Bundle or nil.
-      def self.wrap(names, &wrapper)
+      # The wrapper gets the arguments, a lambda that makes the call, and a Bundle or nil. Unless
+      # always is true, it runs only in a transaction of ours.
+      def self.wrap(names, always: false, &wrapper)
         names.select { |name| PG::Connection.method_defined?(name) }.each do |name|
           define_method(name) do |*arguments, &block|
+            return super(*arguments, &block) unless always || idempotency || idempotency_prefix
+
             bundle = Bundle.new(self, name, arguments) if idempotency && !block
             instance_exec(arguments, ->(sent = arguments) { super(*sent, &block) }, bundle,
                           &wrapper)
@@ -50,6 +54,8 @@ class PgIdempotency
       # The texts of prepared statements, by their names.
       def idempotency_texts = @idempotency_texts ||= {}
 
+      def idempotency_prepared = @idempotency_prepared ||= PreparedStatements.new
+
       wrap(WITH_TEXT) do |(text, *others), original, bundle|
         if idempotency_prefix&.any? && text.to_s.include?(SqlText::SAVEPOINT_PREFIX)
           original.call([[*idempotency_prefix.slice!(0..), text].join('; '), *others])
@@ -60,7 +66,7 @@ class PgIdempotency
         end
       end
 
-      wrap(PREPARING) do |(name, text), original|
+      wrap(PREPARING, always: true) do |(name, text), original|
         idempotency_texts.delete(name)
         idempotency ? idempotency.statement(text.to_s) { original.call } : original.call
       end
@@ -81,7 +87,7 @@ class PgIdempotency
 
     # Without a Deadline, statements can take any time.
     def initialize(raw, deadline = nil)
-      @raw = raw.extend(Watched)
+      @raw = raw.is_a?(Watched) ? raw : raw.extend(Watched)
       @deadline = deadline
     end
 
@@ -92,6 +98,9 @@ class PgIdempotency
 
       @deadline.enforce(@raw, key_wait: key_wait, commits: commits, &statements)
     end
+
+    # The PreparedStatements of this connection.
+    def prepared = @raw.idempotency_prepared
 
     def guard = @raw.idempotency
 
@@ -181,23 +190,30 @@ class PgIdempotency
     end
 
     # Sends texts and Statements in one round trip, and yields each result. Raises the first error.
-    # key_wait is the seconds for which the statements may wait for a key.
-    def batch(*statements, key_wait: 0, &each_result)
+    # key_wait is the seconds for which the statements may wait for a key. With prepared, those that
+    # PostgreSQL keeps go by their names.
+    def batch(*statements, key_wait: 0, prepared: nil, &each_result)
       commits = statements.last == 'COMMIT'
       statements = statements.map { |one| one.is_a?(String) ? Statement.new(one, []) : one }
-      with_deadline(key_wait: key_wait, commits: commits) { run_batch(statements, &each_result) }
+      with_deadline(key_wait: key_wait, commits: commits) do
+        run_batch(statements, prepared, &each_result)
+      end
     end
 
     private
 
-    def run_batch(statements)
+    def run_batch(statements, prepared)
       return statements.each { |statement| yield query(statement) } unless pipelines?
 
       pipeline = Pipeline.new(@raw)
-      pipeline.run do
-        statements.each { |one| @raw.send_query_params(one.text, one.parameters, BINARY, STRINGS) }
-      end
+      pipeline.run { statements.each { |one| send_statement(one, prepared&.name_of(one.text)) } }
       pipeline.check { |result| yield result.map_types!(STRINGS) }
+    end
+
+    def send_statement(statement, name)
+      return @raw.send_query_prepared(name, statement.parameters, BINARY, STRINGS) if name
+
+      @raw.send_query_params(statement.text, statement.parameters, BINARY, STRINGS)
     end
 
     # A cancel request has a connection of its own, which the Deadline cannot shut down.

@@ -79,7 +79,8 @@ class PgIdempotency
       attr_reader :label
 
       def initialize(value)
-        @key = OpenSSL::HMAC.digest('SHA256', SALT, value)
+        # A copy of an HMAC costs less than a new one.
+        @hmac = OpenSSL::HMAC.new(OpenSSL::HMAC.digest('SHA256', SALT, value), 'SHA256')
         @label = (MARKER + derive('id'))[0, LABEL_SIZE].freeze
       end
 
@@ -128,7 +129,7 @@ class PgIdempotency
       end
 
       # The first block of HKDF-Expand (RFC 5869). The constructor has done HKDF-Extract.
-      def derive(*parts) = OpenSSL::HMAC.digest('SHA256', @key, "#{parts.map(&:b).join("\0")}\1")
+      def derive(*parts) = @hmac.dup.update("#{parts.map(&:b).join("\0")}\1").digest
     end
 
     # Finds the secrets of an application: our option or else the variable, then that of Rails. It

@@ -41,6 +41,9 @@ class PgIdempotency
         new(json: json, principal_id: members['principal_id'], key: members['key'],
             attempt: members['attempt'], takeover_seconds: members['takeover_seconds'])
       end
+
+      # The first arguments of idempotency_mark.
+      def ids = [principal_id, key, attempt]
     end
 
     # The row that idempotency_open and idempotency_close return.
@@ -113,6 +116,9 @@ class PgIdempotency
 
     def initialize(driver, schema)
       @schema = schema
+      @open_text = open_text_with([]).freeze
+      @close_text = "#{REPLY} FROM #{schema}.idempotency_close($1, $2, $3)".freeze
+      @mark_with_parameters = "SELECT #{schema}.idempotency_mark($1, $2, $3, false)".freeze
       check_version(driver)
       @turns = Turns.new(driver.value(<<~SQL).to_f)
         SELECT extract(epoch FROM coalesce(
@@ -144,27 +150,38 @@ class PgIdempotency
     # The call of idempotency_open. columns are further expressions to select beside those of the
     # Reply.
     def open(request, previous, *columns)
-      Driver::Statement.new("#{[REPLY, *columns].join(', ')} FROM " \
-                            "#{@schema}.idempotency_open($1, $2)",
+      Driver::Statement.new(columns.empty? ? @open_text : open_text_with(columns),
                             [JSON.generate(request), previous&.json])
     end
 
     def close(claim, response, body)
-      Driver::Statement.new("#{REPLY} FROM #{@schema}.idempotency_close($1, $2, $3)",
+      Driver::Statement.new(@close_text,
                             [claim.json, JSON.generate(response), { value: body, format: 1 }])
+    end
+
+    # The texts that each request with own commits sends.
+    def frequent_texts = [@open_text, @close_text, @mark_with_parameters]
+
+    # The call of idempotency_mark for a Bundle, or nil if it is not among the PreparedStatements.
+    def prepared_mark(claim, prepared)
+      name = prepared.name_of(@mark_with_parameters)
+      Bundle::Prepared.new(name, claim.ids) if name
     end
 
     # The call of idempotency_mark. It has no parameters, so that it can travel in one text with the
     # COMMIT of a handler.
     def mark_text(claim, always: false, lock_timeout: nil)
-      ids = [claim.principal_id, claim.key, claim.attempt].map { |uuid| "'#{uuid}'" }
       if lock_timeout
         setting = " FROM pg_catalog.set_config('lock_timeout', '#{lock_timeout}', true)"
       end
-      "SELECT #{@schema}.idempotency_mark(#{ids.join(', ')}, #{always})#{setting}"
+      "SELECT #{@schema}.idempotency_mark('#{claim.ids.join("', '")}', #{always})#{setting}"
     end
 
     private
+
+    def open_text_with(columns)
+      "#{[REPLY, *columns].join(', ')} FROM #{@schema}.idempotency_open($1, $2)"
+    end
 
     def check_version(driver)
       version = driver.value("SELECT #{@schema}.idempotency_version()")
