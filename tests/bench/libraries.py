@@ -56,10 +56,12 @@ VARIABLES = {
 }
 
 # One collection or compilation costs Node as much as many requests, so chance would decide the
-# count. With these options it has one thread, compiles early, and needs no collection. It stops at
-# the compiler Maglev, because Turbofan would take minutes under callgrind.
+# count. With these options it has one thread, compiles early, and needs no full collection, which
+# would discard compiled code. It stops at Maglev, because Turbofan is slow under callgrind.
 STEADY_NODE = [
     "--predictable",
+    "--single-threaded",
+    "--no-parallel-scavenge",
     "--no-turbofan",
     "--invocation-count-for-maglev=20",
     "--invocation-count-for-maglev-with-delay=20",
@@ -69,9 +71,10 @@ STEADY_NODE = [
     "--no-memory-reducer",
 ]
 OPTIONS = {"Express": STEADY_NODE}
-# A few functions become hot only after the warm-up.
+# The collections and compilations that remain do not count.
 LEFT_OUT = {
     "Express": [
+        "v8::internal::Heap::CollectGarbage(*)",
         "v8::internal::Compiler::CompileOptimized(*)",
         "v8::internal::baseline::BaselineBatchCompiler::CompileBatch(*)",
     ]
