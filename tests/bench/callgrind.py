@@ -1,4 +1,4 @@
-"""Counts the instructions of running processes with callgrind, which does not depend on the load."""
+"""Counts the instructions of running processes, which do not depend on the load."""
 
 import contextlib
 import re
@@ -83,7 +83,8 @@ def counted_server(folder: Path, prepare: Callable[[Server], None]) -> Iterator[
         command = [*wrapper_for(folder), programs / "postgres", "-D", data, "-k", folder]
         options = [part for setting in SETTINGS for part in ("-c", setting)]
         with (folder / "log").open("a") as log:
-            server = subprocess.Popen([CLUSTER, "as", folder, *command, *options], stderr=log)
+            arguments = map(str, [CLUSTER, "as", folder, *command, *options])
+            server = subprocess.Popen(list(arguments), stderr=log)
         # Callgrind writes into the folder as the server ends, so wait for that before removing it.
         stack.callback(server.wait)
         stack.callback(output_of, CLUSTER, "as", folder, programs / "pg_ctl", "-D", data, "stop")

@@ -36,7 +36,7 @@ SERVER = [
 # The newest versions, as a new project gets them.
 PYTHON_PACKAGES = [
     *("Django", "psycopg[binary,pool]", "psycopg2-binary", "gunicorn", "cryptography"),
-    *("fastapi", "SQLAlchemy[asyncio]", "asyncpg", "uvicorn[standard]"),
+    *("Flask", "fastapi", "SQLAlchemy[asyncio]", "asyncpg", "uvicorn[standard]"),
     *("django-idempotency-key", "redis[hiredis]"),
 ]
 NODE_PACKAGES = ["express-idempotency", "express-idempotency-redis-adapter", "./client/node"]

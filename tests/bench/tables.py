@@ -174,6 +174,7 @@ TABLES: dict[str, list[Row]] = {
         loads("Django", DJANGO),
         loads("Django, own commits", replace(DJANGO, way=OWN)),
         loads("Django with psycopg 2", Variant("Django with psycopg 2")),
+        loads("Flask, own commits", COUNTED["Flask"]),
         loads("FastAPI", FASTAPI),
         loads("FastAPI, own commits", replace(FASTAPI, way=OWN)),
         loads("Rails", RAILS),
