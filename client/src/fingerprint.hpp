@@ -20,8 +20,8 @@ struct Fingerprints {
 /// The fingerprint of a request whose body is too large to parse.
 [[nodiscard]] std::string fingerprint_of_bytes(const http::Request& request);
 
-/// The other fingerprints that a stored key of this request can have: those of older formats, and those from before
-/// its operation had ignored fields or a higher body limit. Each takes another pass over the body.
+/// The other fingerprints that a stored key of this request can have: those of older formats, and that from before its
+/// operation had ignored fields. Each takes another pass over the body.
 [[nodiscard]] std::vector<std::string> older_fingerprints_of(const http::Request& request, const std::string& current);
 
 }  // namespace idempotency
