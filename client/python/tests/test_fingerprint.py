@@ -1,5 +1,6 @@
 """The fingerprint of the package, against the vectors and against the C++ code."""
 
+import gzip
 import json
 import os
 import pathlib
@@ -14,6 +15,7 @@ from pg_idempotency._fingerprint import bodies
 from pg_idempotency._fingerprint.bodies import Body
 from pg_idempotency._fingerprint.canonical_json import canonical
 from pg_idempotency._fingerprint.fingerprint import CoveredJson, Request, covered_body, fingerprint
+from pg_idempotency._fingerprint.fingerprint import Fingerprints
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 TOOL = ROOT / os.environ.get("BUILD", "build") / "idempotency-fingerprint"
@@ -138,3 +140,9 @@ def test_random_requests_agree_with_the_cpp_code(random_request, monkeypatch):
         drawn = random_request()
         facts = (drawn.method, drawn.target, drawn.content_type, drawn.body)
         assert fingerprint(request_of(*facts), drawn.ignore) == of_the_tool(*facts, drawn.ignore)
+
+
+def test_compressed_body_also_matches_the_sealed_row_of_a_library_that_does_not_decode():
+    request = Request("POST", "/", body=Body(gzip.compress(b"{}")), content_encoding="gzip")
+    decoded = Request("POST", "/", body=Body(b"{}"))
+    assert Fingerprints(request, []).current == [fingerprint(decoded), fingerprint(request)]

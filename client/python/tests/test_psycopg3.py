@@ -131,3 +131,32 @@ def test_block_of_the_asynchronous_driver_is_not_dropped_in_silence(async_servic
 
     assert (async_service.post().status, effects()) == (500, [])
     assert "Run a statement through SQLAlchemy first" in caplog.text
+
+
+@pytest.mark.parametrize("kind", ["flask", "psycopg-async"])
+def test_connections_of_a_creator_keep_their_transactions(start, monkeypatch, psycopg, kind):
+    """A creator can take its connections from a pool, where the application gets them next."""
+    made = []
+
+    def connect():
+        made.append(psycopg.connect())
+        return made[-1]
+
+    async def connect_async():
+        made.append(await psycopg.AsyncConnection.connect())
+        return made[-1]
+
+    monkeypatch.setitem(SERVICES, "psycopg-async", AsyncPsycopg)
+    options = {"url": URL, "creator": connect} if kind == "flask" else {}
+    service = start(kind, atomic=False, engine_options=options or {"async_creator": connect_async})
+    service.handle(lambda _: service.execute(insert("order")))
+    assert service.post(True).status == 201
+    assert {connection.autocommit for connection in made} == {False}
+
+
+def test_async_driver_sees_its_mark(start, monkeypatch, caplog):
+    monkeypatch.setitem(SERVICES, "psycopg-async", AsyncPsycopg)
+    service = start("psycopg-async", atomic=False)
+    service.handle(lambda _: service.execute(insert("order")))
+    assert (service.post(True).status, effects()) == (201, ["order"])
+    assert "without a write" not in caplog.text

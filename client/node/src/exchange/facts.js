@@ -24,7 +24,7 @@ const NOT_REPLAYED = new RegExp(
 );
 
 /** @param {string | string[]} value of a header */
-const joined = (value) => (Array.isArray(value) ? value.join(', ') : String(value));
+const joined = (value) => (Array.isArray(value) ? value.join(', ') : String(value ?? ''));
 
 /** @param {any} document */
 const resourceIdOf = (document) => (isUuid(document?.id) ? document.id.toLowerCase() : undefined);

@@ -97,7 +97,8 @@ class Fingerprints:
         self._request: Request | None = request
         self._ignored_fields = ignored_fields
         try:
-            # The first is today's. The second is for keys from before the rule ignored_fields.
+            # The first is today's. The others are for keys from before the rule ignored_fields,
+            # and for those of a library that does not decompress.
             self.current = _current_fingerprints(request, ignored_fields)
         except BaseException:
             self.close()
@@ -111,12 +112,9 @@ class Fingerprints:
         request = self._request
         if request is None:
             return []
-        found: list[str] = []
         with contextlib.suppress(BeyondLimit):  # such a body has always counted as its bytes
-            found += _fingerprints_of_formats_1_and_2(request)
-            if request.content_encoding:  # for keys from before we decoded it
-                found += _with_and_without(request, self._ignored_fields)
-        return found
+            return _fingerprints_of_formats_1_and_2(request)
+        return []
 
     def close(self) -> None:
         """Frees our copy of an upload. From here on, the body belongs to the handler."""
@@ -131,10 +129,13 @@ def _current_fingerprints(request: Request, ignored_fields: Sequence[str]) -> li
     if request.form and needs_parser:
         request.form.check(request.content_type, request.limits)
     decoded = request.body and bodies.decoded(request.body, request.content_encoding)
+    as_sent = request
     if decoded is not None:
         request = dataclasses.replace(request, body=decoded)
     try:
-        return _with_and_without(request, ignored_fields)
+        found = _with_and_without(request, ignored_fields)
+        # A library that does not decode has stored the hash of the body as it was sent.
+        return found if decoded is None else [*found, fingerprint(as_sent)]
     except BeyondLimit:
         if needs_parser or request.body is None:
             raise

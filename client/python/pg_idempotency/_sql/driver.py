@@ -48,6 +48,7 @@ class Driver:
         self._is_psycopg = hasattr(self._libpq, "transaction_status")
         # Of a text with several statements. That is psycopg 3, unless SQLAlchemy adapts it.
         self.returns_each_result = dbapi is native and hasattr(native, "pgconn")
+        self._returns_first_result = dbapi is not native and hasattr(native, "pgconn")
         self.is_blocking_psycopg = dbapi is native and self._is_psycopg
         self.is_asyncpg = hasattr(native, "is_in_transaction")
         self.timeout_option = timeout
@@ -194,6 +195,9 @@ class Driver:
         """
         if self.is_asyncpg:
             return self._last_tag_of(statements) != "SELECT 0"
+        if self._returns_first_result:
+            self.run(statements[:-1])
+            return bool(self.rows(statements[-1]))
         if not self.returns_each_result:
             return bool([self.rows(text) for text in self._messages_of(statements)][-1])
         with self.deadline():

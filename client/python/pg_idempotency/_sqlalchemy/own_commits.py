@@ -103,11 +103,10 @@ class EngineConnections(FollowedConnections):
         def query(sql: str, values: Mapping[str, object]) -> Sequence[Sequence[Any]]:
             if driver.is_blocking_psycopg:
                 with private.sqlalchemy_handling_errors(connection, sql):
-                    _set_isolation_level(driver, dialect)
                     return driver.rows_alone(sql, values, self.store.wait_timeout)
             with driver.commit_deadline(self.store.wait_timeout):
                 with private.sqlalchemy_handling_errors(connection, sql):
-                    _set_isolation_level(driver, dialect)
+                    _set_isolation_level(connection, driver)
                     return _committed_rows(driver, _compiled(sql, dialect), values)
 
         return function(query)
@@ -148,14 +147,15 @@ class EngineConnections(FollowedConnections):
         DialectWatch(self, engine.dialect, has_keys).install()
 
 
-def _set_isolation_level(driver: Driver, dialect: Any) -> None:
-    """The connection is from our own pool, so it can keep that level."""
+def _set_isolation_level(connection: Connection, driver: Driver) -> None:
+    """Nothing may stay on the driver's connection, which a creator can lend to the application."""
     if driver.is_asyncpg:
         # asyncpg prepares a statement in a round trip of its own. Only a transaction keeps a pooler
-        # such as PgBouncer from choosing another server for the next one.
-        dialect.set_isolation_level(driver.dbapi, "READ COMMITTED")
+        # such as PgBouncer from choosing another server for the next one. Only our adapter of the
+        # connection has this level.
+        connection.dialect.set_isolation_level(driver.dbapi, "READ COMMITTED")
     elif not driver.is_autocommit:
-        dialect.set_isolation_level(driver.dbapi, "AUTOCOMMIT")
+        connection.execution_options(isolation_level="AUTOCOMMIT")  # the pool resets it
 
 
 @functools.lru_cache(maxsize=100)
