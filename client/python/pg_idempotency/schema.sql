@@ -5375,12 +5375,8 @@ BEGIN
   WHERE k.principal_id = principal AND k.key = id
   AND k.resource_id = (claim ->> 'attempt')::uuid AND k.state = 'in_progress'
   FOR UPDATE;
-  IF has_mark AND is_success AND can_be_stored THEN
-    verdict := 'store'; -- the usual end, for which the shared rules have nothing to decide
-  ELSE
-    verdict := @extschema@.idempotency_end_attempt(
-      keys, claim, response, kind, can_be_stored, has_mark);
-  END IF;
+  verdict := @extschema@.idempotency_end_attempt(
+    keys, claim, response, kind, can_be_stored, has_mark);
   IF verdict = 'replaced' THEN
     RETURN @extschema@.idempotency_with_response('watch',
       @extschema@.idempotency_problem('request_in_progress', claim ->> 'correlation_id'));
