@@ -39,6 +39,13 @@ INSERT INTO request VALUES ($2) RETURNING pg_backend_pid() AS pid \gset
 $3;
 SQL
 }
+covers_all_digits() { # DATABASE
+  local rounded exact
+  rounded=$(printf 'POST\n/\n-0.3333333333333333' | sha256sum)
+  exact=$({ printf 'POST\n/\n"' && head --bytes=16000000 /dev/zero | tr '\0' 3 && printf '"'; } | sha256sum)
+  ends_with 0 "^${rounded:0:32}ff494b4e${exact:40:24}$" with_request "$1" "' -0.' || repeat('3', 16000000)" \
+    "SELECT encode(idempotency_fingerprint('POST', '/', body), 'hex') FROM request"
+}
 has_fingerprint_of() { # DATABASE SQL-FOR-THE-BODY SQL-FOR-THE-HASHED-TEXT
   ends_with 0 '^t$' with_request "$1" "$2" \
     "SELECT idempotency_fingerprint('POST', '/', body) = sha256(convert_to(E'POST\n/\n' || $3, 'UTF8')) FROM request"
@@ -80,7 +87,7 @@ for installation in extension portable; do
   check 'deep objects' \
     "$(nested 499 '{"c":"\u0001","b":' "$long_string" ',"a":null}')" "$(nested 499 '{"a":null,"b":' "$long_string" ',"c":"\u0001"}')"
   check 'a duplicate name in a large child' "$(nested 1 '[ {"a":0,"a":' "$long_string" '}]')" body
-  check 'a long number' "' -0.' || repeat('3', 16000000)" "'-0.3333333333333333'"
+  test_that "$installation: the fingerprint of a long number" covers_all_digits "$installation"
   check 'long white space' "' true' || repeat(' ', 16000000)" "'true'"
 
   # Without the timeout, the SQL-only installation would need many minutes.

@@ -3722,7 +3722,7 @@ DECLARE
   point integer; -- the value is 0.DIGITS times ten to the power of point
   shorter text;
 BEGIN
-  IF number ~ '^(0|-?[1-9][0-9]{0,14})$' THEN
+  IF left(number, 17) ~ '^(0|-?[1-9][0-9]{0,14})$' THEN -- a pattern copies all of its text
     RETURN number;
   END IF;
   BEGIN
@@ -3765,6 +3765,39 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_number(text) IS
 'Internal: the shortest digits of the double nearest to a number, laid out as in ECMAScript.';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_significant_digits(number text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
+AS $$
+BEGIN
+  number := split_part(split_part(number, 'e', 1), 'E', 1);
+  -- For text, btrim would need 12 bytes for each character.
+  RETURN encode(btrim(convert_to(replace(number, '.', ''), 'UTF8'), '-0'::bytea), 'escape');
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_significant_digits(text) IS
+'Internal: the digits of a JSON number, without its exponent and without zeros at either end.';
+
+-- A number is long if it has more than 15 significant digits, and loses some as a double.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_exact_number(number text)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
+AS $$
+DECLARE
+  rounded text := @extschema@.idempotency_canonical_number(number);
+  digits text := @extschema@.idempotency_significant_digits(number);
+BEGIN
+  IF length(digits) > 15 AND digits <> @extschema@.idempotency_significant_digits(rounded) THEN
+    RETURN '"' || digits || '"';
+  END IF;
+  RETURN rounded;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_exact_number(text) IS
+'Internal: a string of the significant digits of a long number, or else its canonical form.';
 
 -- Writes a string as JSON. PostgreSQL's type text cannot hold U+0000, so idempotency_canonical_json
 -- has replaced U+0000 with U+0001 U+0001, and U+0001 with U+0001 U+0002. This function reverses
@@ -3833,7 +3866,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_canonical(json) IS
 -- size in memory. Here a child with more than half of the text leaves a gap, which the next round
 -- of the loop fills. The function calls itself only for the other children, so the text halves with
 -- each call. Short children never leave a gap, because a call is faster.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(value json, depth integer DEFAULT 1)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(
+  value json, depth integer, is_exact boolean)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE
 AS $$
@@ -3857,8 +3891,12 @@ BEGIN
         EXIT;
       WHEN 'number' THEN
         -- btrim would need 12 bytes for each character.
-        canonical := @extschema@.idempotency_canonical_number(
-          translate(value::text, E' \t\n\r', ''));
+        canonical := translate(value::text, E' \t\n\r', '');
+        IF is_exact THEN
+          canonical := @extschema@.idempotency_exact_number(canonical);
+        ELSE
+          canonical := @extschema@.idempotency_canonical_number(canonical);
+        END IF;
         EXIT;
       WHEN 'object' THEN
         size_limit := octet_length(value::text) / 2 + 200;
@@ -3871,7 +3909,7 @@ BEGIN
               WHEN pg_column_size(member) > size_limit THEN gap
               WHEN depth < max_depth AND @extschema@.idempotency_is_canonical(member)
               THEN member::text
-              ELSE @extschema@.idempotency_canonical_value(member, depth + 1)
+              ELSE @extschema@.idempotency_canonical_value(member, depth + 1, is_exact)
             END,
             ','
             ORDER BY CASE
@@ -3892,7 +3930,7 @@ BEGIN
             CASE
               WHEN pg_column_size(item) > size_limit THEN gap
               WHEN depth < max_depth AND @extschema@.idempotency_is_canonical(item) THEN item::text
-              ELSE @extschema@.idempotency_canonical_value(item, depth + 1)
+              ELSE @extschema@.idempotency_canonical_value(item, depth + 1, is_exact)
             END,
             ',' ORDER BY number), '') || ']',
           (array_agg(item) FILTER (WHERE pg_column_size(item) > size_limit))[1]
@@ -3912,10 +3950,10 @@ BEGIN
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_value(json, integer) IS
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_value(json, integer, boolean) IS
 'Internal: writes a JSON value and everything in it as canonical JSON.';
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_json(document text)
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_json(document text, is_exact boolean)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE STRICT
 SET search_path = pg_catalog, pg_temp
@@ -3931,65 +3969,13 @@ BEGIN
       E'\\u0001', E'\\u0001\\u0002'),
       E'\\u0000', E'\\u0001\\u0001')
   END;
-  RETURN @extschema@.idempotency_canonical_value(value);
+  RETURN @extschema@.idempotency_canonical_value(value, 1, is_exact);
 END
 $$;
 
-COMMENT ON FUNCTION @extschema@.idempotency_canonical_json(text) IS
-'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint.';
-
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_significant_digits(number text)
-RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
-AS $$
-BEGIN
-  RETURN btrim(replace(split_part(translate(number, 'E', 'e'), 'e', 1), '.', ''), '-0');
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_significant_digits(text) IS
-'Internal: the digits of a JSON number, without its exponent and without zeros at either end.';
-
--- A number is long if it has more than 15 significant digits, and loses some as a double. We cut
--- the text at the quotes that are not escaped, so every other piece is outside of the strings.
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_quote_long_numbers(document text)
-RETURNS text
-LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
-SET search_path = pg_catalog, pg_temp
-SET extra_float_digits = 1
-SET jit = off -- the planner expects a thousand rows from each level, and would compile in each call
-AS $$
-BEGIN
-  document := replace(replace(document, E'\\\\', E'\\u005c'), E'\\"', E'\\u0022');
-  RETURN (
-    SELECT nullif(string_agg(
-      CASE WHEN place % 2 = 0 OR piece !~ '[0-9.]{16}' THEN piece ELSE (
-        SELECT string_agg(
-          CASE
-            WHEN length(digits) <= 15 THEN token
-            WHEN digits = @extschema@.idempotency_significant_digits(
-              @extschema@.idempotency_canonical_number(token))
-            THEN token
-            ELSE '"' || digits || '"'
-          END,
-          '' ORDER BY number)
-        FROM string_to_table(
-            regexp_replace(piece, '(-?[0-9][0-9.eE+-]{15,})', E'"\\1"', 'g'), '"')
-          WITH ORDINALITY AS tokens (token, number),
-          LATERAL (
-            SELECT CASE
-              WHEN number % 2 = 0 THEN @extschema@.idempotency_significant_digits(token)
-              ELSE ''
-            END) AS found (digits))
-      END,
-      '"' ORDER BY place), document)
-    FROM string_to_table(document, '"') WITH ORDINALITY AS pieces (piece, place));
-END
-$$;
-
-COMMENT ON FUNCTION @extschema@.idempotency_quote_long_numbers(text) IS
-'Internal: replaces each long number of valid JSON with a string of its significant digits, and '
-'returns null if there is none.';
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_json(text, boolean) IS
+'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint. The exact form has '
+'strings in the place of long numbers.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea
@@ -4018,14 +4004,12 @@ BEGIN
   head := convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8');
   BEGIN
     document := convert_from(body, 'UTF8');
-    rounded := convert_to(@extschema@.idempotency_canonical_json(document), 'UTF8');
+    rounded := convert_to(@extschema@.idempotency_canonical_json(document, false), 'UTF8');
   EXCEPTION WHEN data_exception OR feature_not_supported OR statement_too_complex THEN
     NULL; -- a body without a canonical form in this database's encoding is hashed as it is
   END;
-  IF rounded IS NOT NULL AND document ~ '(^|[^"0-9.])[0-9.]{16}' THEN
-    exact := convert_to(
-      @extschema@.idempotency_canonical_json(@extschema@.idempotency_quote_long_numbers(document)),
-      'UTF8');
+  IF rounded IS NOT NULL AND document ~ '(^|[[:space:]:,[])-?[0-9.]{16}' THEN
+    exact := convert_to(@extschema@.idempotency_canonical_json(document, true), 'UTF8');
   END IF;
   IF exact <> rounded THEN
     RETURN substr(sha256(head || rounded), 1, 16) || decode('ff494b4e', 'hex')
