@@ -3974,8 +3974,8 @@ END
 $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_canonical_json(text, boolean) IS
-'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint. The exact form has '
-'strings in the place of long numbers.';
+'Internal: the canonical form (RFC 8785) of a JSON body, for its fingerprint, with strings in the '
+'place of long numbers if is_exact is true.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_fingerprint(method text, path text, body bytea)
 RETURNS bytea
