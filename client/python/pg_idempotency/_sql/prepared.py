@@ -14,7 +14,7 @@ type Run = Callable[[str], Sequence[Sequence[Any]]]
 
 
 class PreparedStatements:
-    """Those of one connection. Behind a pooler there are none, because its sessions change."""
+    """Our prepared statements on one connection. A pooler changes sessions, so it gets none."""
 
     def __init__(self, backend_pid: int) -> None:
         """backend_pid is the one that the driver got at its login. A pooler makes up its own."""
