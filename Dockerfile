@@ -1,6 +1,14 @@
 # PostgreSQL's own image with the extension, pg_cron, pg_idempotency and the doctor. It installs nothing into a database,
-# so a restore finds an empty one. docs/operating.md#container shows how to run it.
-#   docker build -t shop-db .
+# so a restore finds an empty one. docs/install.md#container shows how to run it.
+#
+# - With --build-arg PG_MAJOR=18 or later, mount the volume at /var/lib/postgresql.
+# - If you set POSTGRES_USER, also pass it to docker exec as -e PGUSER=NAME.
+# - On a new volume, pg_cron runs its jobs in background workers, so they need no password but cannot contain BEGIN.
+#   On an existing volume, setup prints how to load pg_cron.
+# - A script in /docker-entrypoint-initdb.d can create the service's login, and then run:
+#
+#     example: container-init
+#     pg_idempotency setup "dbname=$POSTGRES_DB user=$POSTGRES_USER" --service shop_app
 ARG PG_MAJOR=17
 FROM postgres:$PG_MAJOR-trixie AS production
 ARG PG_MAJOR

@@ -8,6 +8,32 @@
 //   nobody is signed in when you send a write, it is not stored.
 // - Another tab can change a session cookie unnoticed. With cookies, also send the user's id in a
 //   header, and let your server respond with 401 if it differs.
+//
+// The first argument of send() names the user's action. While that action is pending, another click
+// reuses its key and body. Afterwards the same name starts a new write, so disable the button on
+// success. The outcome is done, refused (let the user correct the input), signed_out, or unknown.
+// After unknown, let the user check what has happened, and then call writes.forget(name).
+//
+//     example: browser-client
+//     import { Writes } from './client.mjs';
+//
+//     // Runs before each attempt. Your login stores the user and the token.
+//     const writes = new Writes(() => {
+//       const login = JSON.parse(localStorage.getItem('login'));
+//       if (!login) return null;
+//       return { user: login.id, headers: { Authorization: `Bearer ${login.token}` } };
+//     });
+//
+//     function show({ name, outcome }) {
+//       document.querySelector('output').textContent = `${name}: ${outcome}`;
+//     }
+//
+//     document.querySelector('#order').onclick = async () => {
+//       show(await writes.send('order cart 7', '/orders', { sku: 'A-1', quantity: 2 }));
+//     };
+//
+//     // Call this when the page has loaded, and after each login.
+//     writes.resume().then((results) => results.forEach(show));
 
 /**
  * Further members go to fetch(), such as method, credentials and signal.

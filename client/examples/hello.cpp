@@ -10,7 +10,7 @@
 using namespace idempotency;
 
 /// Finds out who sends the request. Look up your own users or tokens here.
-/// Each user needs a row in the table principals. If your ids are not UUIDs, return Actor{Uuid::of("user", 4711)}.
+/// If your ids are not UUIDs, return Actor::of("4711").
 std::variant<Actor, Problem> authenticate(const http::Request& request) {
     if (request.headers.get("Authorization") != "Bearer secret") {
         return Problem{401, "unauthorized", "Send a valid token."};
@@ -36,7 +36,7 @@ http::Response create_order(const http::Request& request, Context& context) {
 
 int main() {
     Pool pool("dbname=shop");
-    const Stage stage(pool, {.key_format = "text"});
+    const Stage stage(pool, {.create_principals = true, .key_format = "text"});
     const HttplibAdapter adapter(stage, authenticate);
     httplib::Server server;
     HttplibAdapter::configure(server, 16);

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the script of docs/clients.md with client/examples/client.mjs in a real browser, against a
+# Runs the script in the comment of client/examples/client.mjs in a real browser, against a
 # service with keys. Prints a line per test.
 . "$(dirname "$0")/../support/lib.sh"
 

@@ -23,12 +23,12 @@ ln -s "$PWD"/{Makefile,extension,migrations,sql,tests} "$checkout"
 cp -r client/examples "$checkout/client"
 sed -i "s/8080/$port/" "$checkout"/client/examples/{existing.cpp,hello.py}
 
-# docs/setup.md has made the reader's own role a superuser. The other roles need TCP and a password.
+# docs/install.md has made the reader's own role a superuser. The other roles need TCP and a password.
 log_in() { # WORDS-OF-THE-PAGE
   close_session
   case $1 in
     'a superuser') export PGHOST=$cluster && unset PGUSER ;;
-    'the owner of our tables') log_in "$installer" ;;
+    'the installing role') log_in "$installer" ;;
     'the owner of the database') log_in shop_owner ;;
     *) export PGHOST=localhost PGUSER=$1 ;;
   esac
@@ -64,11 +64,6 @@ statement_works() { # STATEMENT
   type_sql "$1" >"$work/printed" && ! grep '^ERROR:' "$work/printed"
 }
 
-# A page sleeps only until pg_cron's next run, which the test moves to the next minute.
-wait_for_cron() {
-  sql postgres "SELECT cron.alter_job(jobid, '* * * * *') FROM cron.job" 'DELETE FROM cron.job_run_details' >/dev/null
-  becomes t postgres "SELECT bool_or(status IN ('succeeded', 'failed')) FROM cron.job_run_details"
-}
 type_command() { # COMMAND
   local command=${1//8080/$port}
   command=${command//\~\/pg_idempotency/$checkout}
@@ -85,7 +80,6 @@ type_command() { # COMMAND
     'sudo apt-get update' | 'micromamba '*) not_run "$1" ;;      # the suites first_hour and without_root run these
     'docker '* | 'brew '* | *'(brew --prefix '*) not_run "$1" ;; # no suite has a container engine or a Mac
     'kill $!') stop_service "$service" && service='' ;;          # here, $! can be psql
-    'sleep '*) not_run "$1" && wait_for_cron ;;
     *' &') eval "$command" >/dev/null && service=$! && await_port "$port" "$service" ;;
     *) eval "$command" ;;
   esac || return
@@ -137,10 +131,8 @@ paste_sentence() { # PLACE CODE
     "$search_path") first_statement=$2 ;;
     # These need a cluster with Citus, and PostgREST's own schema.
     *migrations/citus* | *keyed.claim*) echo "# not run: $2" ;;
-    # The tests of the set-up follow the security notice, on an installation in public.
-    *cron.unschedule\(jobid* | 'CALL public.'*) echo "# not run: $2" ;;
-    # The tests of the set-up schedule the job by hand, and thereby create its role.
-    *"idempotency_grant('shop_cleaner'"*) echo "# not run: $2" ;;
+    # The tests of the set-up and of incidents create these roles, and clean up with a crontab.
+    *"idempotency_grant('shop_cleaner'"* | *' TO on_call '*) echo "# not run: $2" ;;
     # The page explains these two names.
     *'(principal::text, '*)
       test_that "$1: $2" statement_works "$2 FROM gen_random_uuid() AS principal, CAST('01890a5d-ac96-7b7c-8f89-37c3d0a6c001' AS text) AS key"
@@ -154,11 +146,11 @@ paste_sentence() { # PLACE CODE
   esac
 }
 
-# The page has made its installation and its job by then, so the tests of the set-up give each alternative a database.
+# These need another server than the one that the page has made by then, so the tests of the set-up run them.
 is_an_alternative() { # FILE
-  grep -qE '^(migrations/migrate (portable|extension|setup|.* --schema) |CREATE EXTENSION pg_idempotency |SELECT cron.schedule_in_database)' "$1"
+  grep -qE '^(migrations/migrate setup |pg_restore |idempotency-doctor |GRANT USAGE ON SCHEMA cron )' "$1"
 }
-calls_a_tool() { grep -qE '^\$ idempotency-(doctor|verify)' "$1"; } # FILE: the suite of that tool types it
+calls_a_tool() { grep -q '^\$ idempotency-verify' "$1"; } # FILE: the suite of that tool types it
 
 file_name_of() { sed -nE '1s,^(//|#) (\w+\.\w+)$,\2,p' "$1"; } # BLOCK
 

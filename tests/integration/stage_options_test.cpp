@@ -1,5 +1,7 @@
 // The stage: options that are off unless asked for, and prepared statements.
 // Run by tests/integration/run.sh.
+#include <regex>
+
 #include "manual.hpp"
 #include "proxy.hpp"
 #include "stage_fixture.hpp"
@@ -142,7 +144,9 @@ namespace {
 class AtBegin : public StageTest {
 protected:
     AtBegin() {
-        database.value(read_manual("example row-level-security"));
+        // The tests install into public.
+        database.value(
+            std::regex_replace(read_manual("example row-level-security"), std::regex("idempotency\\."), ""));
         database.value("CREATE ROLE " + database.name() + " LOGIN; GRANT ALL ON effects TO " + database.name());
         database.value("SELECT idempotency_grant('" + database.name() + "')");
         options.at_begin = [](idempotency::Transaction& transaction, const idempotency::Actor& by) {

@@ -207,8 +207,8 @@ def test_an_old_gcc_is_not_replaced_by_another_old_one(machine: Machine) -> None
     assert machine.calls_of("sudo") == machine.calls_of("apt-get") == []
 
 
-def test_the_readme_has_the_line_of_the_message() -> None:
-    assert CONDA_LINE in (ROOT / "README.md").read_text()
+def test_the_manual_has_the_line_of_the_message() -> None:
+    assert CONDA_LINE in (ROOT / "docs/install.md").read_text()
 
 
 def test_make_passes_on_a_path_with_a_space(tmp_path: Path) -> None:

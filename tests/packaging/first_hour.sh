@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Two newcomers, each with a fresh Debian, type the manual word by word as ordinary users. The first follows
-# docs/getting-started.md to a restored dump. The second follows README.md, the installation, and the first screens for
-# Node and Python. Prints each command with its time. A third machine runs the steps of the Dockerfile.
+# docs/cpp.md and docs/operating.md to a restored dump and its removal. The second follows README.md, and the first
+# screens for Node and Python. Prints each command with its time. A third machine runs the steps of the Dockerfile.
 # Usage, as root: first_hour.sh [RELEASE]
 . "$(dirname "$0")/../support/lib.sh"
 
@@ -44,22 +44,20 @@ psql_with() { # OPTIONS LABEL...
 typed() { printf '%s\0' "$@"; }                                                             # COMMAND...
 save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$'\nFILE'; } # LABEL FILE
 {
-  commands_of start-build install-server setup-database setup-examples
+  commands_of install-from-source install-server setup-database setup-examples
   typed load_pg_cron add_neighbours
   commands_of setup-command start-folder
   save start-source main.cpp
   save start-cmake CMakeLists.txt
   commands_of start-compile start-requests
   typed replays
-  commands_of start-cleanup
-  typed has_cleaned_up replays neighbours_work
-  psql_with shop accept-any-uuid
-  psql_with shop start-keep-bytes
+  typed expire_keys has_cleaned_up replays neighbours_work
   commands_of start-stop production-dump
   typed 'dropdb --force shop'
-  commands_of production-restore start-requests
+  commands_of production-restore setup-command start-requests
   typed replays 'has_orders 2' # the second order came after the cleanup
-  commands_of production-doctor start-stop
+  commands_of production-doctor start-stop production-remove
+  typed is_removed
 } >"$home/tutorial"
 {
   commands_of readme-demo
@@ -69,10 +67,7 @@ save() { typed "cat >$2 <<'FILE'"$'\n'"$(tests/support/manual.py example "$1")"$
   typed load_pg_cron
   commands_of readme-install | tail --zero-terminated --lines=1
   typed job_has_run
-  commands_of readme-user
-  psql_with '-h localhost -U shop_app shop' readme-sql readme-sql-error
-
-  commands_of install-from-source
+  psql_with shop readme-sql
 
   typed 'dropdb --force shop' 'export NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt' \
     'mkdir ~/express && cd ~/express && cp ~/pg_idempotency/client/examples/hello.mjs .'
@@ -95,6 +90,10 @@ replays() { # the second request gets the first response
   curl "${order[@]}" | grep -i '^Idempotent-Replay: true'
 }
 job_has_run() { psql postgres -Atc "SELECT status FROM cron.job_run_details WHERE database = 'shop'" | grep -x succeeded; }
+expire_keys() { # and wait for the job's next run
+  psql shop -c "UPDATE idempotency.idempotency_keys SET expires_at = 'yesterday'" && sleep 310
+}
+is_removed() { [ "$(psql shop -Atc "SELECT to_regnamespace('idempotency'), to_regrole('shop_cleaner')")" = '|' ]; }
 has_cleaned_up() { [ "$(psql shop -Atc 'SELECT count(*) FROM idempotency.idempotency_keys')" = 0 ]; }
 has_orders() { [ "$(psql shop -Atc 'SELECT count(*) FROM orders')" = "$1" ]; }
 load_pg_cron() { # with the commands that setup prints

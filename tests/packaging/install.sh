@@ -99,7 +99,7 @@ missing_in_the_man_page() {
 }
 migrations() {
   local installed=$work/root/usr/share/idempotency
-  diff -r migrations "$installed/migrations" && diff -r -x extension -x README.md -x release.sh sql "$installed/sql" &&
+  diff -r migrations "$installed/migrations" && diff -r -x extension -x release.sh sql "$installed/sql" &&
     cmp <("$installed/migrations/migrate" script) <(migrations/migrate script)
 }
 

@@ -1,4 +1,4 @@
-"""An ordinary user types the README's first commands on a fresh Debian that has no sudo.
+"""An ordinary user types the manual's first commands on a fresh Debian that has no sudo.
 
 The machine has neither a compiler nor make, so all must come from environment.yml. The checkout's
 path has a space. The tests run in their order, on the last commit, and take root for the chroot.
@@ -59,7 +59,7 @@ def test_the_machine_has_neither_sudo_nor_build_tools(machine: Path) -> None:
     assert as_user(machine, "command -v sudo make c++ cmake psql || true") == ""
 
 
-def test_the_readme_creates_the_environment(machine: Path) -> None:
+def test_the_manual_creates_the_environment(machine: Path) -> None:
     (line,) = commands_of("readme-environment")
     assert "PostgreSQL" in as_user(machine, f"{line} && pg_config --version && c++ --version")
 

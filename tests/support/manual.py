@@ -7,6 +7,9 @@ above a block or a table, or directly behind code in a sentence:
     <!-- example: django-settings -->
     Run `manage.py migrate`<!-- example: django-migrate --> first.
 
+A manual page has its label in a comment above .EX, and one of the SOURCES in the first line of an
+indented block in a comment. Both lines end with "example: LABEL".
+
 The id of a refusal stands directly behind the words that describe it:
 
     - It sends COMMIT as SQL.<!-- refusal: python-commit-as-sql -->
@@ -31,13 +34,18 @@ from pathlib import Path
 from typing import Iterator, NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = ("*.md", "docs/**/*.md", "client/*/*.md", "migrations/**/*.md")
+PAGES = ("*.md", "docs/*.md", "client/*/*.md")
+SOURCES = ("client/tools/*.1", "Dockerfile", "client/CMakeLists.txt", "client/examples/client.mjs")
 LABEL = r"<!--\s+example:\s+(?P<label>[a-z0-9-]+)\s+-->"
 REFUSAL = r"<!--\s+refusal:\s+([a-z0-9-]+)\s+-->"
 BLOCK = rf"(?m)^(?: *{LABEL}\n+)?(?P<indent> *)```(?P<language>\S*)\n(?P<code>(?:.*\n)*?) *```$"
 TABLE = rf"(?m)^{LABEL}\n+(?P<rows>(?:\|.*\n)+)"
+BLOCK_IN_MANUAL_PAGE = r'(?ms)^\.\\" example: (?P<label>\S+)\n\.EX\n(?P<code>.*?)^\.EE$'
+BLOCK_IN_COMMENT = (
+    r"(?m)^(?P<sign>#|//) {5}example: (?P<label>\S+)\n(?P<code>(?:(?P=sign)(?: {5}.*)?\n)+)"
+)
 CODE_IN_SENTENCE = rf"`(?P<code>(?:[^`\n]|\n(?!\n))+)`(?:{LABEL})?"
-ROLE = r"\b[Aa]s (a superuser|the owner of the database|the owner of our tables|`shop_app`)"
+ROLE = r"\b[Aa]s (a superuser|the owner of the database|the installing role|`shop_app`)"
 
 
 class Part(NamedTuple):
@@ -65,10 +73,21 @@ def parts(page: str | Path) -> list[Part]:
     return sorted(found, key=lambda part: part.line)
 
 
+def blocks_in_sources() -> Iterator[Part]:
+    """The labelled examples that stand in manual pages and comments."""
+    for file in (file for pattern in SOURCES for file in ROOT.glob(pattern)):
+        for found in re.finditer(BLOCK_IN_MANUAL_PAGE, _read(file)):
+            yield Part(_line_of(found), "text", found["code"].replace(r"\e", "\\"), found["label"])
+        for found in re.finditer(BLOCK_IN_COMMENT, _read(file)):
+            code = re.sub(f"(?m)^{found['sign']} {{0,5}}", "", found["code"])
+            yield Part(_line_of(found), "text", code, found["label"])
+
+
 def labelled(label: str) -> Part:
     """Raises LookupError unless exactly one part of the manual has this label."""
     candidates = [page for page in pages() if label in re.findall(LABEL, _read(page))]
     found = [part for page in candidates for part in parts(page) if part.label == label]
+    found += [part for part in blocks_in_sources() if part.label == label]
     if len(found) != 1:
         raise LookupError(f"the manual has {len(found)} examples with the label {label}")
     return found[0]
@@ -104,7 +123,7 @@ def roles(page: str | Path) -> list[Part]:
 
 def search_paths(page: str | Path) -> list[Part]:
     """The statement that a reader finds behind each link to the section Search path."""
-    found = re.finditer(r"setup\.md#search-path\)", prose(page))
+    found = re.finditer(r"install\.md#search-path\)", prose(page))
     return [Part(_line_of(one), "sentence", example("setup-search-path")) for one in found]
 
 

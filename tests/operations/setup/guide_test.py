@@ -1,4 +1,4 @@
-"""Follows docs/setup.md and docs/production.md in each installation, with the manual's service."""
+"""Follows docs/install.md and docs/operating.md in each installation, with the manual's service."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 from harness import wait_until
-from manual import example, rows
+from manual import example
 from psycopg.errors import InsufficientPrivilege
 from setup_command import dump_with_backup_role, restore
 from stock_server import BUILD, ROOT, SUPERUSER, Server, Shop, free_port
@@ -22,21 +22,21 @@ class Installation(NamedTuple):
     schema: str = "idempotency"
 
 
-def in_own_schema(row: str) -> str:
-    """A command that installs the SQL which this row of the table in docs/operating.md prints."""
-    [cell] = [command for name, command in rows("own-schema") if name == row]
-    return f"{cell.partition(' prints it')[0]} | psql -1 -v ON_ERROR_STOP=1 shop"
+def printed_by(command: str) -> str:
+    """Installs the SQL that this command of migrate prints."""
+    return f"migrations/migrate {command} --schema idempotency | psql -1 -v ON_ERROR_STOP=1 shop"
 
 
+UP = "migrations/migrate up dbname=shop"
 INSTALLATIONS = {
     "extension": Installation(SUPERUSER, example("setup-extension")),
     "sql-only": Installation("shop_owner", example("setup-sql-only")),
-    "extension-public": Installation(SUPERUSER, example("cpp-check"), "public"),
+    "extension-public": Installation(SUPERUSER, UP, "public"),
     "sql-only-public": Installation(
         "shop_owner", "migrations/migrate portable dbname=shop", "public"
     ),
-    "script": Installation("shop_owner", in_own_schema("A file for psql")),
-    "template": Installation("shop_owner", in_own_schema("Plain SQL for your migration tool")),
+    "script": Installation("shop_owner", printed_by("script")),
+    "template": Installation("shop_owner", printed_by("template")),
 }
 each_kind = pytest.mark.parametrize("way", ["extension", "sql-only"])
 DOCTOR = example("production-doctor").strip() + " --skip cleanup_job"
@@ -44,7 +44,7 @@ HARDEN = "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC"
 
 
 class Service(NamedTuple):
-    """A service that is built and started as in docs/getting-started.md."""
+    """A service that is built and started as in docs/cpp.md."""
 
     folder: Path
     port: str
@@ -91,7 +91,7 @@ def shop(server: Server, tmp_path: Path) -> Shop:
 
 
 def set_up(shop: Shop, way: str) -> str:
-    """Returns the owner of our tables."""
+    """Returns the installing role."""
     owner, command, shop.schema = INSTALLATIONS[way]
     shop.create_database()
     shop.shell(owner, command)
@@ -119,13 +119,12 @@ def assert_that_each_role_can_work(shop: Shop, service: Service) -> None:
 
 def test_readme_shows_the_lines_of_the_set_up() -> None:
     assert example("readme-install").endswith(example("setup-command"))
-    assert example("readme-cron") in example("setup-cron")
+    assert example("readme-try") == example("setup-command-sql-only").replace("\n", " --no-job\n")
 
 
 def test_user_of_the_readme_can_be_looked_up_and_erased(shop: Shop) -> None:
     set_up(shop, "extension")
-    shop.shell(SUPERUSER, example("readme-user"))
-    shop.psql("shop_app", example("readme-sql"))
+    shop.psql(SUPERUSER, example("readme-sql"))
     lookup = "SELECT outcome FROM idempotency.idempotency_lookup('42', 'order-7')"
     assert shop.psql("support", lookup) == "completed"
     assert shop.psql(SUPERUSER, "SELECT erased FROM idempotency.idempotency_erase('42')") == "1"
@@ -133,9 +132,7 @@ def test_user_of_the_readme_can_be_looked_up_and_erased(shop: Shop) -> None:
 
 def test_hello_cpp_can_replace_the_tutorials_source(shop: Shop, tmp_path: Path) -> None:
     hello = build(tmp_path, (ROOT / "client/examples/hello.cpp").read_text())
-    owner = set_up(shop, "extension")
-    assert hello.order(shop) == "401"
-    shop.psql(owner, example("stage-user"))
+    set_up(shop, "extension")
     assert [hello.order(shop), hello.order(shop)] == ["201", "replay"]
 
 
@@ -186,7 +183,7 @@ def test_each_role_works_and_no_superuser_runs_code_of_the_owner(
     assert sprung > 0
 
     assert service.order(shop) == "201"
-    shop.shell(owner, example("cpp-check"))
+    shop.shell(owner, UP)
     shop.psql(owner, example("production-keep-cases"))
     shop.psql(owner, example("setup-search-path") + example("erase-a-person"))
     shop.psql(owner, example("packages-stored-secrets") + example("packages-forget-secrets"))
@@ -251,6 +248,16 @@ def test_owner_can_dump_partitions(shop: Shop, service: Service) -> None:
     assert service.order(shop) == "replay"
 
 
+def test_keys_without_a_principal_can_be_partitioned(shop: Shop, service: Service) -> None:
+    set_up(shop, "extension")
+    shop.psql(SUPERUSER, example("drop-foreign-key"))
+    assert service.order(shop) == "201"
+    shop.shell(SUPERUSER, example("partition-the-keys"), status=1)
+    shop.psql(SUPERUSER, example("restore-foreign-key"))
+    shop.shell(SUPERUSER, example("partition-the-keys"))
+    assert service.order(shop) == "replay"
+
+
 # Hardened databases.
 
 
@@ -273,7 +280,7 @@ def test_installing_again_gives_each_role_what_it_had_and_no_more(shop: Shop, wa
     shop.psql(owner, f"REVOKE ALL ON ALL ROUTINES IN SCHEMA idempotency FROM {roles}")
     shop.psql(owner, HARDEN)
     of_support = routines_of(shop, "support")
-    shop.shell(owner, example("cpp-check"))
+    shop.shell(owner, UP)
     shop.psql(owner, example("access") + example("setup-cron-owner"))
     assert [routines_of(shop, role) for role in ("shop_app", "shop_cleaner")] == before
     assert routines_of(shop, "support") == of_support

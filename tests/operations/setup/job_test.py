@@ -20,6 +20,7 @@ from setup_command import (
     admin,
     application,
     configure,
+    job_by_hand,
     on_server,
     password_file,
     request,
@@ -152,7 +153,7 @@ def test_owner_learns_how_another_role_gets_its_lost_job_back(shop: Shop) -> Non
     set_up_sql_only_by_hand(shop)
     admin(shop, example("cron-managed") + "DELETE FROM cron.job")  # as on a new server
     on_server(shop, "rm .pgpass")
-    assert "docs/operating.md#by-hand" in shop.shell(SUPERUSER, AS_OWNER, status=3)
+    assert "man pg_idempotency, section BY HAND" in shop.shell(SUPERUSER, AS_OWNER, status=3)
     shop.shell(SUPERUSER, example("setup-cron"))
     assert schedules(shop) == "*/5 * * * *|shop_cleaner"
 
@@ -177,7 +178,7 @@ def test_steps_by_hand_can_be_repeated_beside_another_job(shop: Shop) -> None:
     assert shop.shell(SUPERUSER, example("production-doctor")).startswith("ok:")
 
 
-def test_security_notice_repairs_the_set_up_of_1_8(shop: Shop) -> None:
+def test_upgrade_replaces_the_job_of_a_superuser_in_public(shop: Shop) -> None:
     old_set_up = r"""
         CREATE EXTENSION pg_idempotency;
         SELECT idempotency_install();
@@ -187,10 +188,11 @@ def test_security_notice_repairs_the_set_up_of_1_8(shop: Shop) -> None:
         SELECT cron.schedule_in_database('idempotency_cleanup shop', '*/5 * * * *',
           'CALL public.idempotency_cleanup(NULL::integer)', 'shop')"""
     shop.psql(SUPERUSER, old_set_up)
-    with_jobs(shop, example("update-command"))
-    admin(shop, example("notice-unschedule"))
+    with_jobs(shop, example("update-command").splitlines()[-1])
+    advice = shop.shell(SUPERUSER, example("production-doctor"), status=1)
+    admin(shop, re.findall(r"SELECT cron.unschedule.*", advice)[0])
     job = admin(shop, "SELECT command, username FROM cron.job")
-    assert job == example("notice-command") + "|shop_cleaner"
+    assert job == "CALL public.idempotency_cleanup(NULL::integer)|shop_cleaner"
     shop.psql("shop_owner", "CREATE TABLE refunds ()")
     assert shop.shell(SUPERUSER, example("production-doctor")).startswith("ok:")
 
@@ -214,11 +216,9 @@ def test_role_works_in_its_own_database_only_and_again_after_a_restore(shop: Sho
     assert HEALTHY in with_jobs(shop, SETUP)
 
 
-def test_role_of_a_job_from_1_11_gets_the_grant_and_the_guard(shop: Shop) -> None:
+def test_role_of_an_existing_job_gets_the_grant_and_the_guard(shop: Shop) -> None:
     shop.shell(SUPERUSER, f"{SETUP} --no-job")
-    admin(
-        shop, "CREATE ROLE shop_cleaner LOGIN; CREATE EXTENSION pg_cron;" + example("readme-cron")
-    )
+    admin(shop, "CREATE ROLE shop_cleaner LOGIN; CREATE EXTENSION pg_cron;" + job_by_hand())
     assert HEALTHY in with_jobs(shop, SETUP)
     assert "cannot be dropped" in shop.shell(SUPERUSER, "dropdb shop; dropuser shop_cleaner", 1)
 

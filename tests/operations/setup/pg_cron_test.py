@@ -21,6 +21,7 @@ from setup_command import (
     admin,
     configure,
     dump_with_backup_role,
+    job_by_hand,
     load_pg_cron,
     on_server,
     password_file,
@@ -78,7 +79,7 @@ def first_run_deletes_keys_and_keeps_the_password_secret(shop: Shop) -> None:
     log = Path(shop.server.folder, "log").read_text()
     assert len(password) == 32 and "PASSWORD" in log and password not in said + log
     job = admin(shop, "SELECT jobname, schedule, command, database, username FROM cron.job")
-    assert job.split("|") == re.findall(r"'([^']+)'", example("readme-cron"))
+    assert job.split("|") == re.findall(r"'([^']+)'", job_by_hand())
 
 
 @scenario
@@ -123,7 +124,6 @@ def job_in_the_database_of_the_application_runs_and_needs_a_backup_role(shop: Sh
     assert shop.shell(SUPERUSER, DOCTOR).startswith("ok:")
 
     assert "cron" in shop.shell(SUPERUSER, example("production-dump"), status=1)
-    configure,
     dump_with_backup_role(shop)
     restore(shop)
     assert_that_only_expired_keys_are_gone(shop)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from manual import example
@@ -39,6 +40,12 @@ def configure(shop: Shop, *settings: str) -> None:
 
 def load_pg_cron(shop: Shop, *settings: str) -> None:
     configure(shop, "shared_preload_libraries pg_cron", *settings)
+
+
+def job_by_hand() -> str:
+    """The statement of the manual page that schedules the job."""
+    [statement] = re.findall(r"SELECT cron.schedule_in_database[^;]+;", example("setup-cron"))
+    return str(statement)
 
 
 def set_up_by_hand(shop: Shop) -> None:
