@@ -43,8 +43,9 @@ suite(setup.remove SECONDS 80 BUILDS extension installed INSTALLS @pytest @cron
   RUNS ${pytest} tests/operations/setup/remove_test.py)
 suite(setup.migrate SECONDS 134 BUILDS extension INSTALLS @pytest @cron RUNS tests/operations/setup/run.sh)
 
-# A database of each release can be updated, and its keys replay.
+# A database of each release can be updated, and its keys replay. The manual is enough to read them.
 suite(upgrade SECONDS 300 BUILDS extension INSTALLS @services RUNS tests/operations/upgrade/run.sh)
+suite(upgrade.reader SECONDS 1 INSTALLS @pytest RUNS ${pytest} tests/formats/reader_test.py)
 suite(upgrade.guests SECONDS 48 BUILDS extension INSTALLS @services RUNS tests/operations/upgrade/guests.sh)
 
 # The adapters for cpp-httplib and Beast conform and agree, and the two examples for Asio work.
