@@ -1,4 +1,4 @@
-// A driver for asynchronous libpq on Boost.Asio. It is an example to copy, and docs/drivers.md explains it.
+// A driver for asynchronous libpq on Boost.Asio. It is an example to copy, and protocol.hpp explains it.
 // Link idempotency::protocol and libpq. Run its io_context in one thread, which never waits.
 //
 //     example::Database database("dbname=shop");

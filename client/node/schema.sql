@@ -6033,8 +6033,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals() IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
--- A role can have access to the keys and lack INSERT on our principals: the specification grants no
--- more, and nor does a dump of 1.x. The extension then adds the row as the owner of that table.
+-- A role can have access to the keys and lack INSERT on our principals, after a grant by hand or
+-- the restore of an older dump. The extension then adds the row as the owner of that table.
 --
 -- The body is standard SQL (RETURN) and not a string, so PostgreSQL resolves the functions in it
 -- once, at creation. So its call of idempotency_own_principals still works after our schema is
@@ -8338,13 +8338,20 @@ COMMENT ON FUNCTION @extschema@.idempotency_end_request(
   uuid, text, integer, text, boolean, uuid, text) IS
 'Ends an HTTP request with your JSON response. If `status` is an error, roll back to a savepoint '
 'first. Commit if `stored` is true, and otherwise roll back. Then send the returned `headers` '
-'and `body`. Example: see client/examples/story.sql.';
+'and `body`. The body is always stored as `jsonb`, which takes about 40 times its size in memory. '
+'Example: see client/examples/story.sql.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_end_with_headers(
   uuid, text, integer, text, boolean, uuid, text, json) IS
-'Like `idempotency_end_request`, but also for pages, redirects and plain text. Pass your '
-'response''s `headers`, such as its `Content-Type`. A retry gets the same status, headers and '
-'body. Example: see client/examples/recipes/postgrest.sql.';
+'Ends an HTTP request like `idempotency_end_request`, but also with a page, a redirect or text. '
+'Pass your response''s `headers`, such as its `Content-Type`. A retry gets the same status, '
+'headers and body. An HTML page or a redirect leaves the key free if the operation only read, so '
+'that a person can correct a form. A write counts even if it changes no row, and before a redirect '
+'so does a row lock or a write that was rolled back. Only the extension counts NOTIFY. Calls to '
+'other services and `pg_logical_emit_message` never count, so also write a row if they are your '
+'only effect. JSON above 2 MB or `jsonb_limit` is stored as text, which takes about ten times its '
+'size in memory. '
+'Example: see client/examples/recipes/postgrest.sql.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_find_request(
   uuid, text, bytea, text, text, timestamptz) IS
@@ -8356,22 +8363,31 @@ COMMENT ON FUNCTION @extschema@.idempotency_find_request(
 '''01890a5d-ac96-7b7c-8f89-37c3d0a6c001'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, bytea) IS
-'With a `bytea` body: hashes a request for `request_sha256`. The hash covers the method in upper '
-'case, the path as sent without its query, and the body as canonical JSON (RFC 8785), in which a '
-'long number keeps all its digits. A body without a canonical form is hashed unchanged. '
+'Hashes a request for `request_sha256`. The hash covers the method in upper case, the path as sent '
+'without its query, and the body as canonical JSON (RFC 8785), in which a long number keeps all '
+'its digits. A body without a canonical form is hashed unchanged. To cover a query as the '
+'libraries do, take `sha256` of the result followed by the query. With long numbers, that differs '
+'from their fingerprint, so do not mix the two on one route. '
 'Example: SELECT idempotency_fingerprint(''PUT'', ''/logo'', decode(''ffd8'', ''hex''));';
 
 COMMENT ON FUNCTION @extschema@.idempotency_fingerprint(text, text, text) IS
-'With a `text` body or none: the same hash, of the body in UTF-8. '
+'Gives the same hash for a text body in UTF-8, or for none. '
 'Example: SELECT idempotency_fingerprint(''POST'', ''/orders'', ''{"sku": "A-1"}'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_configure(text, text) IS
 'Stores a setting for this database, or resets it if `value` is null. The change applies to this '
 'session and new ones, so reconnect your services. You must own the database, or the SQL-only '
-'installation. Example: SELECT idempotency_configure(''key_ttl'', ''2 days'');';
+'installation. A setting comes from the first of these that has it: SET, the connection''s '
+'options, ALTER ROLE, ALTER DATABASE (which the extension also runs here), and the table '
+'`idempotency_settings`. postgresql.conf comes last with the extension, but before that table in '
+'the SQL-only installation. A copy of the database keeps only the table. '
+'Example: SELECT idempotency_configure(''key_ttl'', ''2 days'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_setting(text) IS
 'Returns a setting as the functions use it, or raises an error if its value is invalid. '
+'It does not know `version`, nor `partition_interval` in the SQL-only installation. The '
+'extension''s settings appear in `pg_settings` once the session has called this function or '
+'claimed a key. '
 'Example: SELECT idempotency_setting(''key_ttl'')::interval;';
 
 COMMENT ON FUNCTION @extschema@.idempotency_version() IS

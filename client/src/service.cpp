@@ -34,7 +34,7 @@ Options completed(Options options, std::string_view header, std::string_view key
 }
 
 /// Handlers that were written without keys can return anything, such as a token, so their responses are always sealed.
-/// Other services keep the specification's plain row, unless their options ask for more.
+/// Other services store plain rows, unless their options ask for more.
 std::vector<sealing::Secret> secrets_of(const Options& options) {
     const bool always_seals = options.existing_handlers || options.atomic == false;
     if (!always_seals && options.secret.empty()) {

@@ -1,17 +1,18 @@
 #!/usr/bin/env python3
-"""Fills the generated parts of docs/sql.md and docs/configuration.md from the catalogs.
+"""Fills the generated parts of docs/sql.md from the catalogs: reference.py CONNINFO FOLDER
 
-Called by docs/generate/run.sh: reference.py CONNINFO FOLDER
-The database holds the extension and the migrations.
+The database holds the extension and the migrations. The page gets only the first sentence of each
+function's COMMENT, so that sentence has to make sense alone.
 """
+
 import json
-import os
 import pathlib
 import re
 import subprocess
 import sys
 import textwrap
-from typing import Any, Iterable
+from collections.abc import Iterable
+from typing import Any
 
 Row = dict[str, Any]
 
@@ -28,23 +29,17 @@ TASKS = {
     ),
 }
 # Applications do not call these, so the page only names them.
-OTHERS = {
-    "Libraries call these, as [the protocol](protocol.md) describes": (
-        "mark has_deferrable check_statement check_deferred"
-    ),
-}
+FOR_LIBRARIES = "mark has_deferrable check_statement check_deferred"
 
 MEMBERS = """
-  SELECT p.proname AS name, p.prokind AS kind, pg_get_function_result(p.oid) AS result,
-    obj_description(p.oid, 'pg_proc') AS comment,
+  SELECT p.proname AS name, p.prokind AS kind, obj_description(p.oid, 'pg_proc') AS comment,
     (SELECT json_agg(json_build_object('name', p.proargnames[n],
         'mode', coalesce(p.proargmodes[n], 'i'), 'type', format_type(t, NULL),
         'default', pg_get_function_arg_default(p.oid, n::integer)) ORDER BY n)
       FROM unnest(coalesce(p.proallargtypes, p.proargtypes::oid[])) WITH ORDINALITY AS a (t, n))
       AS arguments,
-    (SELECT json_agg(coalesce(r.rolname, 'PUBLIC') ORDER BY r.rolname)
-      FROM aclexplode(p.proacl) AS x LEFT JOIN pg_roles AS r ON r.oid = x.grantee
-      WHERE x.grantee <> p.proowner) AS grantees
+    ARRAY(SELECT purpose FROM public.idempotency_install_purposes() WHERE name = p.proname)
+      AS purposes
   FROM pg_depend AS d
   JOIN pg_extension AS e ON e.oid = d.refobjid AND e.extname = 'pg_idempotency'
   JOIN pg_proc AS p ON p.oid = d.objid
@@ -52,16 +47,6 @@ MEMBERS = """
     AND d.deptype = 'e'
     AND NOT starts_with(obj_description(p.oid, 'pg_proc'), 'Internal')
   ORDER BY p.oid"""
-COLUMNS = """
-  SELECT attname AS name, format_type(atttypid, atttypmod) AS type
-  FROM pg_attribute
-  WHERE attrelid = 'public.%s'::regclass AND attnum > 0 AND NOT attisdropped
-  ORDER BY attnum"""
-KEYS = """
-  SELECT pg_get_constraintdef(oid) AS definition
-  FROM pg_constraint
-  WHERE conrelid = 'public.%s'::regclass AND contype IN ('f', 'p')
-  ORDER BY contype DESC"""
 SETTINGS = """
   SELECT name, current_setting(name) AS default, concat_ws(' ', short_desc, extra_desc) AS meaning
   FROM pg_settings
@@ -77,11 +62,12 @@ def rows(conninfo: str, query: str) -> list[Row]:
     return found
 
 
-def paragraph(text: str) -> str:
-    """Wraps the text, but keeps each piece of code on one line."""
-    joined = re.sub("`[^`]*`", lambda code: code[0].replace(" ", "\0"), text)
-    wrapped = textwrap.fill(joined, 100, break_on_hyphens=False, break_long_words=False)
-    return wrapped.replace("\0", " ") + "\n\n"
+def wrapped(text: str, indent: str = "") -> str:
+    """NUL stands for a space at which no line may end."""
+    lines = textwrap.fill(
+        text, 100, subsequent_indent=indent, break_on_hyphens=False, break_long_words=False
+    )
+    return lines.replace("\0", " ") + "\n"
 
 
 def names(words: str) -> list[str]:
@@ -92,78 +78,31 @@ def listed(items: Iterable[str]) -> str:
     return ", ".join(f"`{item}`" for item in items)
 
 
-def declaration(beginning: str, parts: list[str]) -> str:
-    """A list in parentheses, in lines that fit on a screen. A part stays on one line."""
-    joined = ", ".join(part.replace(" ", "\0") for part in parts)
-    text = f"{beginning}({joined})".replace("timestamp\0with\0time\0zone", "timestamptz")
-    return textwrap.fill(text, 88, subsequent_indent="    ").replace("\0", " ")
-
-
 def parameter(argument: Row) -> str:
-    text = f"{argument['name']} {argument['type']}"
+    kind = argument["type"].replace("timestamp with time zone", "timestamptz")
+    text = f"{argument['name']}\0{kind}"
     if argument["mode"] == "v":
-        return f"VARIADIC {text}"
-    if argument["default"] is None:
-        return text
-    default = argument["default"].split("::")[0]
-    return f"[{text}]" if default == "NULL" else f"{text} DEFAULT {default}"
+        return f"VARIADIC\0{text}"
+    return text if argument["default"] is None else f"[{text}]"
 
 
-def signature(member: Row) -> str:
-    arguments = member["arguments"] or []
-    inputs = [parameter(argument) for argument in arguments if argument["mode"] in "ibv"]
-    outputs = [parameter(argument) for argument in arguments if argument["mode"] in "otb"]
-    if member["kind"] == "p":
-        return declaration(f"CALL {member['name']}", inputs)
-    result = declaration("  -> ", outputs) if len(outputs) > 1 else f"  -> {member['result']}"
-    return f"{declaration(member['name'], inputs)}\n{result}"
-
-
-def description(comment: str) -> str:
-    """A comment with its example as code, or with a link to the file that has the example."""
-    text, example = comment.split(" Example: ")
-    if not example.startswith("see "):
-        return f"{text} Example: `{example}`"
-    file = example.removeprefix("see ").removesuffix(".")
-    return f"{text} See the [example]({os.path.relpath(file, 'docs')})."
-
-
-def function(name: str, members: list[Row]) -> str:
-    """All functions of this name."""
-    overloads = [member for member in members if member["name"] == name]
-    signatures = "\n".join(map(signature, overloads))
-    comments = [description(member["comment"]) for member in overloads]
-    roles = [role for role in overloads[0]["grantees"] if role != "PUBLIC"]
-    comments[-1] += f" Role: {listed(roles)}." if roles else ""
-    return f"### {name}\n\n```text\n{signatures}\n```\n\n" + "".join(map(paragraph, comments))
+def entry(member: Row) -> str:
+    inputs = [parameter(one) for one in member["arguments"] or [] if one["mode"] in "ibv"]
+    remarks = (["procedure"] if member["kind"] == "p" else []) + member["purposes"]
+    remark = f" ({', '.join(remarks)})" if remarks else ""
+    sentence = member["comment"].partition(". ")[0]
+    return wrapped(f"- `{member['name']}({', '.join(inputs)})`{remark}. {sentence}.", indent="  ")
 
 
 def functions(members: list[Row]) -> str:
-    placed = {name for words in (*TASKS.values(), *OTHERS.values()) for name in names(words)}
-    assert placed == {m["name"] for m in members}, "each function needs a place in TASKS or OTHERS"
+    placed = {name for words in (*TASKS.values(), FOR_LIBRARIES) for name in names(words)}
+    assert placed == {member["name"] for member in members}, "each function needs a place in TASKS"
     text = ""
     for heading, words in TASKS.items():
-        text += f"## {heading}\n\n" + "".join(function(name, members) for name in names(words))
-    text += "## Other functions\n\nIn psql, `\\df+ idempotency_*` describes each of them.\n\n"
-    for sentence, words in OTHERS.items():
-        text += paragraph(f"{sentence}: {listed(names(words))}.")
-    return text + paragraph('Do not call a function whose comment begins with "Internal".')
-
-
-def relation(conninfo: str, name: str) -> str:
-    columns = [f"{column['name']} {column['type']}" for column in rows(conninfo, COLUMNS % name)]
-    keys = [key["definition"] for key in rows(conninfo, KEYS % name)]
-    return f"```text\n{declaration(name, columns + keys)}\n```\n\n"
-
-
-def tables(conninfo: str) -> str:
-    view = "idempotency_waiting"
-    (about,) = rows(conninfo, f"SELECT obj_description('public.{view}'::regclass) AS comment")
-    return (
-        relation(conninfo, "idempotency_keys")
-        + relation(conninfo, view)
-        + paragraph(f"`{view}` is a view. {about['comment']}")
-    )
+        chosen = [member for name in names(words) for member in members if member["name"] == name]
+        text += f"### {heading}\n\n{''.join(map(entry, chosen))}\n"
+    others = f"[Libraries](protocol.md) also call {listed(names(FOR_LIBRARIES))}."
+    return text + wrapped(f'{others} Do not call a function whose comment begins with "Internal".')
 
 
 def shown_default(value: str) -> str:
@@ -175,7 +114,7 @@ def settings(conninfo: str) -> str:
         f"| `{setting['name']}` | {shown_default(setting['default'])} | {setting['meaning']} |\n"
         for setting in rows(conninfo, SETTINGS)
     ]
-    return "| Setting | Default | Meaning |\n| --- | --- | --- |\n" + "".join(lines) + "\n"
+    return "| Setting | Default | Meaning |\n| --- | --- | --- |\n" + "".join(lines)
 
 
 def write(folder: str, page: str, **parts: str) -> None:
@@ -184,13 +123,13 @@ def write(folder: str, page: str, **parts: str) -> None:
     for name, part in parts.items():
         found = re.search(f"<!-- {name} -->\n(.*?)<!-- end -->", text, flags=re.S)
         assert found, f"docs/{page} has no part {name}"
-        text = f"{text[: found.start(1)]}\n{part}{text[found.end(1) :]}"
+        text = f"{text[: found.start(1)]}\n{part}\n{text[found.end(1) :]}"
     pathlib.Path(folder, page).write_text(text, encoding="utf-8")
 
 
 def main(conninfo: str, folder: str) -> None:
-    write(folder, "sql.md", functions=functions(rows(conninfo, MEMBERS)), tables=tables(conninfo))
-    write(folder, "configuration.md", settings=settings(conninfo))
+    members = rows(conninfo, MEMBERS)
+    write(folder, "sql.md", functions=functions(members), settings=settings(conninfo))
 
 
 main(*sys.argv[1:])

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Writes what the pages show of the product itself, or says what of it is stale: the SQL reference, the settings, and the
-# diagrams. Called by make codegen and make codegen-check, after make build.
+# diagrams. It needs the built extension.
 #
 #   run.sh write|check
 set -euo pipefail

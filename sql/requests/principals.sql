@@ -73,8 +73,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_own_principals() IS
 'Internal: the table of principals if pg_idempotency has created it, or else null.';
 
--- A role can have access to the keys and lack INSERT on our principals: the specification grants no
--- more, and nor does a dump of 1.x. The extension then adds the row as the owner of that table.
+-- A role can have access to the keys and lack INSERT on our principals, after a grant by hand or
+-- the restore of an older dump. The extension then adds the row as the owner of that table.
 --
 -- The body is standard SQL (RETURN) and not a string, so PostgreSQL resolves the functions in it
 -- once, at creation. So its call of idempotency_own_principals still works after our schema is

@@ -202,7 +202,7 @@ def by_marking_first(connection: Connection, request: Request) -> None:
 
 
 def by_older_functions(connection: Connection, request: Request) -> None:
-    """The statements of the Node package 1.2. The server computes the fingerprint."""
+    """The request functions for code in SQL, with which the server computes the fingerprint."""
     begin = """SELECT (r).status, (r).headers, (r).body, pg_backend_pid(), \
 idempotency_key_of_header(%s)
         FROM (SELECT set_config('app.principal', %s, true), idempotency_begin_request(%s, %s,

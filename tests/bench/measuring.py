@@ -1,4 +1,27 @@
-"""One run of the benchmark: a new server and new services, which take turns in short bursts."""
+"""One run of the benchmark: a new server and new services, which take turns in short bursts.
+
+services.py describes what is compared, and run.py how often.
+
+Each run starts a new PostgreSQL server, and one process per library and mode. Replays and requests
+without a key go to a process that also receives new keys. Each variant is warmed up separately,
+because Node only optimizes code that has run.
+
+A machine's speed drifts, so a run consists of rounds, in which each variant gets a 0.15 second
+burst of requests. We compare each burst with the baseline's burst from the same round. The run's
+factor is the median of these ratios, and its added time is the median of the differences.
+
+One burst can affect the next through the CPU caches. We therefore shuffle the order in every round,
+and precede each burst with 0.03 seconds of unmeasured load.
+
+We measure CPU time with four clients and synchronous_commit = off. Disk waits also use CPU time,
+which would favour us: an autocommit handler waits three times without a key, but only once inside
+our transaction. We measure latency with one client, synchronous commits, and a proxy that adds the
+network delay. A slower disk lowers an autocommit handler's latency factor, because its baseline
+waits more often.
+
+PostgreSQL and Redis share one CPU, and the services and the client share another. When run as root,
+the benchmark reserves huge pages for PostgreSQL. Without them, a key costs more.
+"""
 
 import contextlib
 import itertools

@@ -1,13 +1,19 @@
-"""Writes the tables of docs/benchmarks/README.md."""
+"""Writes all results of the benchmark to a file, and an excerpt into docs/benchmarks.md."""
 
 import re
 import statistics
 from pathlib import Path
 
 from measuring import Result
-from tables import TABLES, TYPICAL, Figure, Row
+from tables import EXCERPTS, TABLES, TYPICAL, Excerpt, Figure
 
 Runs = list[dict[Figure, Result]]
+RANGE = re.compile(r" \([-\d.,]+\)$")
+LEGEND = """\
+The output of make bench, which docs/benchmarks.md explains. A cell has the median and the range of
+the runs. "Our function to copy" is that of client/examples/languages. The row "A copy of the
+baseline" compares two identical processes, so its distance from 1 is the error of the method.
+"""
 
 
 def markdown(rows: list[list[str]]) -> str:
@@ -34,8 +40,12 @@ def text_of_cell(cell: str | Figure, runs: Runs) -> str:
     return median_and_range([run[cell].times for run in runs], digits)
 
 
-def text_of_table(rows: list[Row], runs: Runs) -> str:
-    return markdown([[text_of_cell(cell, runs) for cell in row] for row in rows])
+def excerpt_of(table: list[list[str]], excerpt: Excerpt) -> list[list[str]]:
+    """The chosen rows and columns, without the ranges."""
+    columns = [0, *map(table[0].index, excerpt.columns)]
+    by_title = {row[0]: row for row in table}
+    rows = [table[0], *(by_title[title] for title in excerpt.rows)]
+    return [[RANGE.sub("", row[column]) for column in columns] for row in rows]
 
 
 def baselines(runs: Runs) -> str:
@@ -47,11 +57,21 @@ def baselines(runs: Runs) -> str:
     return f"Without a key, the CPU time of the typical request is {', '.join(costs)}."
 
 
-def write_page(file: Path, runs: Runs, origin: str) -> None:
-    blocks = {name: text_of_table(rows, runs) for name, rows in TABLES.items()}
-    blocks["origin"] = f"{origin}\n{baselines(runs)}\n"
+def write_page(file: Path, tables: dict[str, list[list[str]]], origin: str) -> None:
+    blocks = {name: markdown(excerpt_of(rows, EXCERPTS[name])) for name, rows in tables.items()}
+    blocks["origin"] = f"{origin}\n"
     page = file.read_text()
     for name, text in blocks.items():
         page = re.sub(rf"(?s)(?<=<!-- {name} -->\n).*?(?=<!-- end -->)", text, page, count=1)
-        print(text, flush=True)
     file.write_text(page)
+
+
+def write_results(page: Path, file: Path, runs: Runs, origin: str) -> None:
+    tables = {
+        name: [[text_of_cell(cell, runs) for cell in row] for row in rows]
+        for name, rows in TABLES.items()
+    }
+    text = "\n".join([LEGEND, *map(markdown, tables.values()), origin, baselines(runs), ""])
+    print(text, flush=True)
+    file.write_text(text)
+    write_page(page, tables, origin)

@@ -1,7 +1,17 @@
 #!/usr/bin/env python3
-"""Measures what a key costs, and writes the tables of docs/benchmarks/README.md.
+"""Measures what a key costs, and writes results/times.txt and the tables of docs/benchmarks.md.
 
-Usage: run.py [trial]. A trial is short, and writes a copy into the build folder.
+Usage: run.py [trial]. A trial is short, and writes both into the build folder. A full
+measurement takes about 35 minutes, and needs an otherwise idle machine.
+
+In Express and Django, a factor varies between runs with a standard deviation of roughly 9%. Part of
+this variation is specific to a process, such as which functions Node has optimized, so additional
+runs help more than additional rounds.
+
+make bench gives the first table nine runs of six rounds, for an estimated standard error of 4%, or
+0.1 in a factor of 2.5. Cells that appear only in the second table use three runs, for about 6%.
+More runs cannot remove differences between machines or between days, so compare two versions only
+within the same run.
 """
 
 import contextlib
@@ -17,7 +27,7 @@ from pathlib import Path
 
 import processes
 from measuring import Dependencies, Run
-from page import write_page
+from page import write_results
 from postgres import ROOT, Server, output_of, running_server
 from services import BUILD, build_go_service, go, node_modules
 from tables import TABLES, figures_of
@@ -40,7 +50,7 @@ PYTHON_PACKAGES = [
     *("django-idempotency-key", "redis[hiredis]"),
 ]
 NODE_PACKAGES = ["express-idempotency", "express-idempotency-redis-adapter", "./client/node"]
-RUNS = 9  # README.md says how we chose this number
+RUNS = 9
 FULL_RUNS = (1, 4, 7)  # the other runs measure only the variants of the first table
 CPUS = sorted(os.sched_getaffinity(0))
 BEGIN = time.monotonic()
@@ -118,9 +128,9 @@ def server_on_its_own_cpu(folder: Path) -> Iterator[Server]:
 
 
 def main(is_trial: bool) -> None:
-    folder = ROOT / "docs/benchmarks"
+    page, results = ROOT / "docs/benchmarks.md", ROOT / "tests/bench/results/times.txt"
     if is_trial:
-        folder = shutil.copytree(folder, BUILD / "benchmarks", dirs_exist_ok=True)
+        page, results = Path(shutil.copy(page, BUILD)), BUILD / results.name
     figures = [figure for rows in TABLES.values() for figure in figures_of(rows)]
     main_cases = {(figure.variant, figure.setting) for figure in figures_of(TABLES["peers"])}
     main_figures = [one for one in figures if (one.variant, one.setting) in main_cases]
@@ -139,8 +149,8 @@ def main(is_trial: bool) -> None:
                 runs.append(Run(server, needs, services, is_trial, seed=number).measure(chosen))
             full_runs = sum(one <= number for one in FULL_RUNS)
             counts = f"Runs: {number} for the first table, and {full_runs} for the second."
-            write_page(folder / "README.md", runs, f"{counts}\n{measured_with}")
-    say(f"wrote {folder}")
+            write_results(page, results, runs, f"{counts}\n{measured_with}")
+    say(f"wrote {page} and {results}")
 
 
 if __name__ == "__main__":

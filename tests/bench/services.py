@@ -8,6 +8,39 @@ Each has the routes POST /transaction/HANDLER and, except in C++, Go, Java, Flas
     HANDLERS     a file with the handlers of workload.py, as JSON
     CONNECTIONS  the size of its pool, and the number of its threads
     SQL_...      the statements of a way that uses no library
+
+We compare each request with its baseline: the same handler and driver, without an idempotency
+library. The handlers use plain SQL, because an ORM would slow the baseline down and make a key look
+cheaper.
+
+These handlers run in a transaction:
+
+- Stage: cpp-httplib with libpq, whose statements are prepared and pipelined
+- libpqxx: cpp-httplib, and exec with quoted values
+- AtMostOnce: the same libpqxx handler. Only our own statements use our Pool.
+- Go: net/http with database/sql and pgx, which prepares statements
+- Java: Tomcat with JDBC and HikariCP, which prepares statements. A proxy leads from TCP to the
+  server's socket.
+- Flask: Gunicorn with threads, and SQLAlchemy with psycopg 3
+- FastAPI: Uvicorn, and SQLAlchemy with asyncpg
+
+And these in autocommit:
+
+- Express: node-postgres with parameters
+- Django: Gunicorn with threads and psycopg 3, with deferred foreign keys as Django makes them
+- Rails: Puma, and Active Record with prepared statements
+- The functions to copy: Express with postgres.js, and Django with psycopg 3, both prepared
+
+The alternatives get every advantage that we know of. Handwritten statements are prepared, and share
+the round trips of BEGIN and COMMIT. Redis does not write to disk, and django-idempotency-key runs
+without its lock. Because a service that ignored keys would win, each service must first show that a
+retry does not write again.
+
+"SQL by hand, on our table" deletes an expired key, inserts the new key, and updates it with the
+response. The same C++ code calls idempotency_begin and idempotency_complete, and neither variant
+reads the stored response back. Requests come from 100 of 5,100 principals (owners of keys), so that
+foreign key checks use an index, as they would in production. instructions.sh has as many
+principals, and connects as a service's role, because a superuser skips privilege checks.
 """
 
 import contextlib

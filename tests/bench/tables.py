@@ -1,4 +1,4 @@
-"""What the tables of docs/benchmarks/README.md compare."""
+"""What the tables of the benchmark compare, and what docs/benchmarks.md shows of them."""
 
 from dataclasses import dataclass, replace
 from typing import Literal
@@ -50,6 +50,14 @@ class Figure:
     setting: Setting = TYPICAL
     metric: Metric = "cpu"
     is_amount: bool = False  # the difference in microseconds, and not the factor
+
+
+@dataclass(frozen=True)
+class Excerpt:
+    """The titles of the rows and columns that the page shows of a table."""
+
+    rows: list[str]
+    columns: list[str]
 
 
 Row = list[str | Figure]
@@ -123,7 +131,6 @@ ONCE = "writes exactly once"
 AT_MOST_ONCE = "never repeats a write, but may not finish"
 REFUSED = "is refused"
 
-# Each table goes into the block of the page that has its name.
 TABLES: dict[str, list[Row]] = {
     "peers": [
         ["CPU time", "After a crash, the retry", *COLUMNS],
@@ -150,10 +157,10 @@ TABLES: dict[str, list[Row]] = {
         ),
         peers("**One transaction**", ONCE, ATOMIC),
         peers("**Own commits**", AT_MOST_ONCE, OWN_COMMITS),
-        peers("**At most once**", REFUSED, MARKING_FIRST),
-        peers("**One transaction**, managed server", ONCE, on_managed_server(ATOMIC)),
-        peers("**Own commits**, managed server", AT_MOST_ONCE, on_managed_server(OWN_COMMITS)),
-        peers("**At most once**, managed server", REFUSED, on_managed_server(MARKING_FIRST)),
+        peers("**Marking first**", REFUSED, MARKING_FIRST),
+        peers("**One transaction**, SQL-only", ONCE, on_managed_server(ATOMIC)),
+        peers("**Own commits**, SQL-only", AT_MOST_ONCE, on_managed_server(OWN_COMMITS)),
+        peers("**Marking first**, SQL-only", REFUSED, on_managed_server(MARKING_FIRST)),
         peers("Our replay", "", [replace(one, keys="repeated") for one in ATOMIC]),
         peers("Our library, but no key", "", WITHOUT_KEY),
         peers("A copy of the baseline", "", COPIES_OF_BASELINES),
@@ -168,7 +175,7 @@ TABLES: dict[str, list[Row]] = {
         loads("libpqxx", LIBPQXX),
         loads("libpqxx, own commits", replace(LIBPQXX, way=OWN)),
         loads("Go", GO),
-        loads("Go, at most once", GO_MARKS_FIRST),
+        loads("Go, marking first", GO_MARKS_FIRST),
         loads("Express", EXPRESS),
         loads("Express, own commits", replace(EXPRESS, way=OWN)),
         loads("Django", DJANGO),
@@ -180,6 +187,31 @@ TABLES: dict[str, list[Row]] = {
         loads("Rails", RAILS),
         loads("Rails, own commits", replace(RAILS, way=OWN)),
     ],
+}
+# Each excerpt goes into the block of the page that has its table's name.
+EXCERPTS = {
+    "peers": Excerpt(
+        rows=[
+            "A library on Redis",
+            "SQL by hand",
+            "**`idempotency_begin` and `idempotency_complete`**",
+            *("**One transaction**", "**Own commits**", "**Marking first**"),
+            "**One transaction**, SQL-only",
+            "**Own commits**, SQL-only",
+            "**Marking first**, SQL-only",
+            "Our replay",
+            "Our library, but no key",
+        ],
+        columns=["libpq", "Express", "Django", "Go"],
+    ),
+    "loads": Excerpt(
+        rows=[
+            *("`Stage`", "`AtMostOnce`", "Go, marking first", "Express, own commits"),
+            *("Django, own commits", "Flask, own commits", "FastAPI, own commits"),
+            "Rails, own commits",
+        ],
+        columns=["typical, added µs", "smallest write", "Round trips", "Latency"],
+    ),
 }
 
 

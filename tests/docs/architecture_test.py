@@ -1,59 +1,30 @@
-"""Keeps the paths in docs/architecture.md true, and its map complete."""
+"""Keeps the paths in the contributors' pages true, and the map of the source complete."""
 
-import os
 import re
 import subprocess
-from collections.abc import Iterator
 
 import manual
+import pytest
 
-PAGE = (manual.ROOT / "docs/architecture.md").read_text()
 FILES = subprocess.check_output([manual.ROOT / "tests/support/files.sh"], text=True).splitlines()
-SUBJECT = "|".join(
-    [
-        r"extension/((http|json|keys)/)?\w+\.cpp",
-        r"sql/((extension|portable|requests|operations)/)?\w+\.sql",
-        r"client/tools/doctor/\w+_checks\.cpp",
-    ]
-)
+PATH = r"(?:client|docs|extension|migrations|sql|tests)/[\w./-]*"
 
 
-def paths_in(text: str) -> list[str]:
-    return [code for code in re.findall(r"`([^`]+)`", text) if re.search(r"/|\.\w+$", code)]
+def paths_in(page: str) -> set[str]:
+    return {code for code in manual.sentences(page) if re.fullmatch(PATH, code)}
 
 
-def cells_of(line: str) -> list[str]:
-    return [cell.strip() for cell in line.strip("|").split("|")]
+@pytest.mark.parametrize("page", ["docs/architecture.md", "CONTRIBUTING.md", "tests/README.md"])
+def test_each_path_exists(page: str) -> None:
+    assert [path for path in paths_in(page) if not (manual.ROOT / path).exists()] == []
 
 
-def named_paths(page: str) -> Iterator[str]:
-    """A column's folder is in its heading, or else in the paragraph "Paths begin in"."""
-    libraries = paths_in(page.partition("Paths begin in")[2].partition("\n\n")[0])
-    for block in page.split("\n\n"):
-        if not block.startswith("|"):
-            yield from paths_in(block)
-            continue
-        headings, _, *rows = map(cells_of, block.splitlines())
-        folders = ["".join(paths_in(heading)) for heading in headings]
-        if headings[1] == "C++":
-            folders = ["", *libraries]
-        for row in rows:
-            for folder, cell in zip(folders, row, strict=True):
-                yield from (folder + path for path in paths_in(cell))
+def test_each_folder_of_the_extension_and_the_sql_is_named() -> None:
+    folders = {found[0] for file in FILES if (found := re.match(r"(extension|sql)/\w+/", file))}
+    assert folders - paths_in("docs/architecture.md") == set()
 
 
-def missing_paths(page: str) -> list[str]:
-    return [path for path in named_paths(page) if not (manual.ROOT / path).exists()]
-
-
-def unnamed_subjects(page: str) -> list[str]:
-    named = {os.path.normpath(path) for path in named_paths(page)}
-    return [file for file in FILES if re.fullmatch(SUBJECT, file) and file not in named]
-
-
-def test_each_path_exists() -> None:
-    assert missing_paths(PAGE) == []
-
-
-def test_each_subject_is_named() -> None:
-    assert unnamed_subjects(PAGE) == []
+def test_each_sql_file_begins_with_its_description() -> None:
+    """The page lists no single files. tests/static/lint.sh has this rule for C++."""
+    files = [file for file in FILES if re.fullmatch(r"sql/.*\.sql", file)]
+    assert [file for file in files if not (manual.ROOT / file).read_text().startswith("--")] == []

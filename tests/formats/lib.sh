@@ -1,4 +1,4 @@
-# Loads the recorded rows of a format, and sees that they replay. README.md describes the files.
+# Loads the recorded rows of a format, and sees that they replay. record.sh describes the files.
 # Sourced after tests/support/lib.sh.
 # shellcheck shell=bash
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Judges what clients saw: judge.py FILE... Each line of a file is a request, a command of an
-operator or, at the end, the effects of a key. README.md describes them.
+operator or, at the end, the effects of a key. The end of this text describes them.
 
 The rule: a key is unused, or it has the response of its first request. Its effect is in the table
 once, if and only if that response is a success. With own commits, an error can follow the effect.
@@ -16,6 +16,105 @@ resolve is final. A command that was refused changes nothing.
 A service that refuses everything would keep these rules. So after a failover, it also has to make
 progress: the probes, which are orders with new keys, have to end with a row of successes in time.
 And a key that is retried after the last fault has to get a final response.
+
+One transaction
+---------------
+Many requests share a key, and only one of them may store its response. The history does not always
+show which one did, because that response may have been lost. So the checker tries each candidate as
+the first request, and asks whether all other responses for the key then make sense:
+
+- After a success or a final error: This is the first response, or a replay with the same status and
+  bytes.
+- After 422 idempotency_key_reuse: The first request had another body.
+- After 409 request_in_progress, or 503 "Nothing was changed": This request wrote no order.
+- After 500 from a handler that failed after its write: The key was still unused, and the order was
+  rolled back.
+- After no response, or another 5xx: Nothing is known. The request may have committed, even after
+  the client gave up.
+
+The times have to fit too, so nobody can get a replay before the first request was sent
+(linearizability). If no candidate fits, the checker prints the smallest set of responses that
+contradict each other.
+
+A handler in steps commits each step separately. So its 409 or 503 does not prove that nothing was
+written, and a 422 can come as soon as any request with the first body has been sent.
+
+After the last fault, we retry every key until it has a final response, with "after_faults": true. A
+key that was left in progress never gets one, and a key whose row was lost writes a second order.
+
+Own commits
+-----------
+With own commits, an error can follow a committed write. So these handlers also refuse before their
+write, fail after it, and lose the reply to their own COMMIT.
+
+The hardest case is a slow handler whose key a retry takes over. To provoke it, the service runs in
+two processes, and takeover_after is one second. In each round of faults, we hold one handler before
+its write until a retry in the other process has succeeded.
+
+- After a success, or an error from a handler that had written: The key has one order, and each
+  replay has the same status and bytes. No other handler of this key has written.
+- After the replay of an error from a handler that had not written: The key has no order.
+- After 409 outcome_unknown: The key has one order.
+- After 422 idempotency_key_reuse: The key belongs to a request with another body.
+
+Marking first
+-------------
+AtMostOnce cannot see a handler's statements, so it marks the key as written before the handler
+runs. It gets the same handlers, but here the retry of the held handler has to get outcome_unknown.
+The rules of own commits hold, with three changes:
+
+- After any response from a handler, even one that had not written: No other handler of this key has
+  responded or written.
+- After 409 outcome_unknown: The key has at most one order, and one of its requests can have left
+  the mark. No handler begins afterwards, unless that request got a 503 and may have freed the key
+  later.
+- After 422 idempotency_key_reuse: A request with another body had the key. If the reply to its mark
+  was lost, it may have freed the key later.
+
+The operator
+------------
+With own commits and with marking first, an operator (operators.py) calls idempotency_release and
+idempotency_resolve during the faults, both on open cases and on any key that the clients are using.
+A history goes on until each command has succeeded after a failed handler and beside one that is
+still alive, and until a resolve has been tried on a completed key. For half of the open cases, the
+operator calls idempotency_release_case or idempotency_resolve_case instead.
+
+- After a successful resolve: Each replay has exactly that response. No later request runs the
+  handler or gets outcome_unknown, and each later command is refused.
+- After a successful release: One more handler may write, but only after the release was sent.
+- After a refusal: The rules above hold as if there had been no command.
+- After no reply: The command may have succeeded, at any time after it was sent.
+
+A handler that was alive during a command can have written although its client gets a 409. On a
+released key, the checker counts writers and compares replays, but it does not judge
+outcome_unknown, or a 422 before the first replay, because the key may have changed hands.
+
+The file
+--------
+Each line is a JSON object. A request looks like this:
+
+    {"key": "01890a5d-ac96-78ad-a636-bb8e39da2df8", "sent": 384.472, "received": 384.581,
+     "body": "{\"sku\": \"A-1\", \"quantity\": 1}", "status": 201,
+     "response": "{\"id\": \"27e5b5c2-e5dd-4350-ba46-18f312f1e74a\"}", "replay": false}
+
+sent and received are seconds on one clock, and status is null if no response came. The UUID in a
+success is the id of its order. A request can also have "steps": true, "own_commits": true and
+"marks_first": true, which tell the checker which rules apply.
+
+A command of the operator has done, which is false after a refusal, and null if no reply came. A
+resolve also has the status and the response that it stores. A command that names its case has its
+created_at.
+
+    {"key": "01890a5d-ac96-78ad-a636-bb8e39da2df8", "operator": "release", "sent": 385.102,
+     "received": 385.107, "done": false}
+
+The file ends with a line for each key, which lists its orders in the database:
+
+    {"key": "01890a5d-ac96-78ad-a636-bb8e39da2df8",
+     "effects": ["27e5b5c2-e5dd-4350-ba46-18f312f1e74a"]}
+
+The checker exits with status 1 if it finds a violation. An empty file, or one without these last
+lines, proves nothing, so the checker refuses it with status 2.
 """
 
 import argparse
@@ -402,7 +501,9 @@ def judge(lines: Iterable[Line]) -> dict[str, list[Line]]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("files", nargs="+", metavar="FILE")
     failed = False
     for name in parser.parse_args().files:

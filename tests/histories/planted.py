@@ -1,6 +1,14 @@
 #!/usr/bin/env python3
 """Plants faults into a history that is right, one at a time, and shows that the judge finds each
 one: planted.py FILE
+
+A checker that accepts everything would pass too. So this program plants faults into a recorded
+history of each mode, such as a second order or a lost one, and the checker has to find them all.
+Five of them are faults of idempotency_resolve, such as overwriting a completed key.
+
+With WAYS=all, run.sh also records three setups that are broken on purpose, and expects the checker
+to refuse them. own_broken (Express) and at_most_once_broken have a database whose idempotency_mark
+does nothing, and own_broken_resolve has one whose idempotency_resolve overwrites completed keys.
 """
 
 import copy

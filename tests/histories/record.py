@@ -14,6 +14,30 @@ service runs twice too, and workers are killed in place of the crash and the pro
 their clusters. With --proxy, connections are cut in the middle of a message, an old primary goes
 silent behind that proxy, and another one turns read-only. In one transaction, each key is retried
 once more after the last fault.
+
+Each handler inserts an order, so a duplicate write shows as two orders for one key. Behind a
+library, handlers also commit and roll back their own transactions, and catch failed statements. In
+one transaction, a quarter of their keys belong to a handler in steps. The tables are vacuumed
+meanwhile.
+
+In each history, the synchronous standby is disconnected once, so that commits wait, and is then
+promoted without them. A library that cancels such a commit sends a success whose order is missing.
+The stall lasts HISTORIES_SECONDS, up to 80 seconds, so only a long run outlasts the libraries'
+default deadlines.
+
+A connection can end at any byte, so that PostgreSQL gets half a statement, or the service half a
+reply. A proxy cuts the connections of each service in that way, in the middle of a random message.
+It does so 20 times in each direction, or HISTORIES_SECONDS times if that is more.
+
+Each service also meets two promotions that reset none of its connections. In the first, the old
+primary drops every packet. In the second, it stays up and is read-only. The clients keep going, and
+we also send probes, which are orders with new keys. The checker demands 20 successful probes in a
+row, within two minutes of the time in their member probes_since.
+
+With own commits and with marking first, a history ends with a failover that loses writes. We stop
+the other clients, cut the standby off, and hold handlers after their commit while we promote it.
+These requests have "write_is_lost": true. Their handlers have run a further statement, so each
+retry has to get outcome_unknown, and their keys must have no order.
 """
 
 import argparse
@@ -304,7 +328,9 @@ def lose_writes(recorder: Recorder, database: Replicated, service: Service) -> N
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--own-commits", action="store_true")
     parser.add_argument("--marks-first", action="store_true")
     parser.add_argument("--without-steps", action="store_true")

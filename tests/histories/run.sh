@@ -1,6 +1,14 @@
 #!/usr/bin/env bash
-# Records a history of each client, and checks it. Prints counts, then a line per history. README.md beside it describes the files.
-# HISTORIES_SECONDS=N is how long each takes at least, HISTORIES=FOLDER keeps the files, WAYS chooses the clients.
+# Records a history of each client, and checks it. Prints counts, then a line per history.
+# A history is a file with every request and response, while the servers around them failed. record.py records it, and
+# judge.py decides whether a correct library could have produced it.
+#
+#   HISTORIES_SECONDS  the least time that each client runs. It goes on until each kind of fault has happened.
+#   HISTORIES          a folder that keeps each client's history and counts, and their sums in table.md
+#   WAYS               the clients, or all. The default is "cpp own_node at_most_once".
+#                      One transaction: sql portable cpp cpp_sealed libpqxx node fastify hono python django fastapi rails go_atomic
+#                      Own commits: own_node own_django own_rails own_libpqxx
+#                      Marking first: at_most_once at_most_once_go at_most_once_java
 . "$(dirname "$0")/../support/lib.sh"
 . tests/conformance/apps/services.sh
 . tests/libpqxx/compile.sh

@@ -1,6 +1,35 @@
-"""The fingerprint of a whole request, written from docs/fingerprint.md.
+"""The fingerprint of a whole request, written from docs/formats.md.
 
 It shares nothing with client/core. The vectors and the differential test take their results here.
+
+In fingerprint.json, canonical is null if a body has no canonical form, and reason says why. In
+requests.json, the vectors of one group share a fingerprint, all others differ, and needs_bytes
+flags a request that a parser may alter or reject. Check a library for RFC 8785 against them,
+because many accept bodies without a canonical form, or sort names by code points instead of UTF-16
+code units.
+
+Forms are sorted by name because Django, Flask and multer group values by name. A file's media type
+and directory are left out because parsers disagree about them. The field idempotency_key is ignored
+because a retry can send it as a header, and CSRF tokens because they change with each login. A
+pointer of ignored fields begins with /, does not end with /*, and has ~ only in ~0 and ~1.
+
+If you have only the parsed form, flatten nested values into bracketed names, so that {items: [{sku:
+'A'}]} becomes items[0][sku]. Encode text as UTF-8, except for multer's names and file names, which
+it reads as Latin-1. Prefer the raw request when you have it, because these parsers lose the
+following:
+
+- most: non-UTF-8 text, and JSON's byte order marks and duplicate members
+- qs: sparse indexes, such as quantity[3] alone
+- qs, multer, Fastify, Django, Flask: the order of rows such as items[][sku]
+- Django: the difference between an empty file input and an empty field, and HTML entities in file
+  names
+- Rack: percent escapes in file names, and all but the last value of a repeated name (so record the
+  pairs during parsing)
+- web Request: the original form of URL characters that browsers escape, such as ' in a query
+
+In these cases your library still recognizes its own retries, but a retry that reaches another
+framework gets a 422. So does a retry with long numbers that moves between another library and Node
+behind a JSON parser, which has only the doubles.
 """
 
 from __future__ import annotations

@@ -9,7 +9,21 @@
 //     }
 //
 // blocking.hpp has this loop for drivers that can wait in their thread. An operation with atomic = false gets a 500
-// here, and needs own_commits.hpp. docs/drivers.md is the guide.
+// here, and needs own_commits.hpp.
+//
+// A driver lets this library commit keys in the transactions of another database library. You rarely need one:
+// AtMostOnce works without a driver, and if your library exposes libpq connections, a ConnectionSource (pool.hpp) is
+// enough for Stage. Otherwise implement BlockingDriver, or copy client/examples/asio_driver.hpp for asynchronous I/O:
+//
+// - Create one Service, and an Exchange for each request. Values use PostgreSQL's text format.
+// - Reject operations that set `statement`, and those that set `in_steps` unless you support Exchange::step.
+// - If your users' handlers were not written for keys, set Options::existing_handlers, which needs a secret.
+// - Pass every exception to Exchange::failed, with the SQLSTATE 08001 if connecting has failed.
+// - Report in Seen the errors that the handler catches, including failed connections. Otherwise a 404 that a timeout
+//   has caused would be stored.
+// - If handlers open transactions, emulate those as "One transaction" in docs/protocol.md says.
+//
+// Test the result with tests/conformance/protocol.
 #pragma once
 
 #include <chrono>

@@ -51,7 +51,7 @@ REDIS_SETTINGS = {
 
 if LIBRARY == "Django with psycopg 2":
     sys.modules["psycopg"] = None  # Django would prefer it
-# As behind a pooler. Version 1.11 lacks that module, and never prepares.
+# As behind a pooler. A package without that module never prepares.
 if LIBRARY == "Django with nothing prepared" and find_spec("pg_idempotency._sql.prepared"):
     mock.patch("pg_idempotency._sql.prepared.CALLS_BEFORE_PREPARING", math.inf).start()
 

@@ -1,4 +1,54 @@
-"""Builds the header Script, which tells the handler of the service what to do. See README.md."""
+"""Builds the header Script, which tells the handler of the service what to do.
+
+Headers are not part of the fingerprint, so a rule can make the first request fail and its retry
+succeed. A script is a JSON object that always has all of these members:
+
+    {"actions": [{"do": "query", "text": "SELECT 'A'::text", "actions": []}],
+     "status": 201, "headers": [["Content-Type", "application/json"]], "body": null}
+
+The handler begins with an empty list of results, which are strings, and does the actions in order.
+It catches no error, except where this list says so. A feature in brackets is one that the action
+needs.
+
+- sql: Runs the statement text, which has no parameters.
+- query: Does the same, and adds the only value of its only row to the results.
+- throw: Throws an exception of its own.
+- take: Adds the value of a member of the request's JSON to the results. text has the name of that
+  member. If the framework has parsed the body, it also deletes the member there, which a second
+  attempt must not notice. [second_attempt]
+- catch: Runs the statement text, and catches its error. [catch]
+- wrap: Runs the statement text. If that fails, it throws an exception of its own with the error as
+  its cause. [causes]
+- commit: Does the inner actions in a transaction of its own, in the usual way of the framework, and
+  commits that. [transactions]
+- rollback: Does the same, but rolls it back. [transactions]
+- hook: Adds a hook, which runs the statement text on a connection from the pool. [hooks]
+- key: Adds the derived key for the purpose text to the results. [derived_keys]
+- step: Does the inner actions in the step text. The step returns their results as an array, and the
+  handler adds them to its own. [steps]
+- ignore: Does the inner actions, and catches any exception. [steps or own_commits]
+- mark: Calls mark_effect(). [own_commits]
+- beside: Runs the statement text on the pool and waits for it, although a transaction of the
+  handler is open. [side_work]
+- later: Does the inner actions in a thread or task of this request, after the response has been
+  sent. [late_work]
+- sleep: Waits for text milliseconds, without using the database. [idle_timeout]
+- redirect: Throws what the framework turns into a 303 with the Location text. [thrown_redirects]
+- refuse: Throws what the framework turns into a response with the status text, which is 429.
+  [thrown_errors]
+
+Then the handler responds with status and headers, in which a name can occur twice. body has the
+bytes in hexadecimal. If it is null, the body is the results as a JSON array. Each character of a
+header's value stands for one byte, as in Latin-1, and a header can be Content-Length.
+
+If a handler can learn that its client has hung up, as through request.signal or the socket, it
+checks that before each action, and throws if so. A library has to keep a keyed handler running, and
+this shows whether it does.
+
+On /own, /own_ignore, /own_secret and /any/own, the handler uses the pool as any application does. A
+statement outside of commit and rollback commits by itself, and those two are real transactions. A
+request without a key runs that handler too, because the program compares the two.
+"""
 
 import json
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""The format of docs/sealing.md, so that a rule can read and write the rows of a library."""
+"""The format of docs/formats.md, so that a rule can read and write the rows of a library."""
 
 import hmac
 import json

@@ -1,7 +1,8 @@
 """Runs of the real pg_cron, in each way that it can run the cleanup.
 
 Older versions start their jobs on the minute. So each scenario has a server and waits for only one
-run, and all scenarios wait side by side.
+run, and all scenarios wait side by side. All other tests let jobs.py run the jobs at once, so add a
+test here only if it depends on what pg_cron itself does.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the set-up's tests in shell, each on a server of its own. README.md lists the other tests.
+# Runs the set-up's tests in shell, each on a server of its own. The other tests here are in pytest.
 . "$(dirname "$0")/../../support/lib.sh"
 
 for part in installation migrations schema_owner schedule_cleanup; do

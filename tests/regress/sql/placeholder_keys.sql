@@ -19,7 +19,7 @@ SELECT count(*) FROM idempotency_keys;
 SELECT key, with_key(key)
 FROM unnest(ARRAY['NULL', 'none', 'undefined-1', '" null"', '00000000-0000-0000-0000-000000000000']) AS key;
 
--- A key that an earlier version has stored replays until it expires.
+-- Such a key in a row of format 5 replays until it expires.
 INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, response_status, expires_at)
 VALUES ('00000000-0000-7000-8000-000000000001', idempotency_key('null'), 'a', sha256('x'), 'completed', 204,
   now() + interval '1 day');

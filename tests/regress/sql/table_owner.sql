@@ -24,7 +24,7 @@ CREATE FUNCTION columns(changed text DEFAULT '', type text DEFAULT '') RETURNS t
     ('principal_id', 'uuid'), ('key', 'uuid'), ('action', 'text'), ('request_sha256', 'bytea'), ('state', 'text DEFAULT ''in_progress'''), ('response_status', 'smallint'),
     ('response_body', 'jsonb'), ('resource_id', 'uuid'), ('created_at', 'timestamptz'), ('expires_at', 'timestamptz')) AS c (name, type)
 $$;
--- Key 2 is stored. A resource_id of type bigint was once read as a pointer.
+-- Key 2 is stored. A resource_id of type bigint must not be read as a pointer.
 SELECT changed, type, with_table(format($$CREATE TABLE idempotency_keys (%s, PRIMARY KEY (principal_id, key));
   INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, state, response_status, response_body, resource_id, created_at, expires_at)
   VALUES ('00000000-0000-7000-8000-000000000001', key(2), 'x', %s, 'completed', 200, '1', %s, now(), 'infinity')$$,

@@ -1,4 +1,23 @@
-"""The events that an alert needs. The service writes each event of its library into its log."""
+"""The events that an alert needs. The service writes each event of its library into its log.
+
+Operators build alerts on these events, so every library reports them alike. Each event has a kind,
+a detail, and the response's status, or 500 for an exception. Report failed only once per request.
+
+- The client gets a 4xx because of its key. The kind is refused, and the detail is the problem's
+  code, such as request_in_progress or outcome_unknown.
+- The client gets a 500 or 503 that the handler did not produce. The kind is failed, and the detail
+  is the reason, in your own words.
+- An outcome becomes unknown. The kind is failed, and the detail is outcome_unknown.
+- You passed marked and close returns watch, but the outcome has not become unknown. The kind is
+  failed, and the detail is lost_key.
+
+An outcome becomes unknown in three cases:
+
+- Close returns 409 outcome_unknown.
+- The status is a 408 or 5xx that is not temporary, and either close returns send or you passed
+  marked without single_commit.
+- A mark has committed, and you give up on closing.
+"""
 
 import re
 

@@ -1,4 +1,20 @@
-"""Failovers that reset no connection, and a new password. Each rule also runs without a key."""
+"""Failovers that reset no connection, and a new password. Each rule also runs without a key.
+
+These rules need Linux, and a service with short timeouts, so they have a run of their own. Pass
+check.py --log, and --failover with the proxy's port. Each rule prints the seconds until recovery,
+with and without a key. For that run:
+
+- Give the application the timeout in APPLICATION_TIMEOUT (seconds), in the way that is usual for
+  its driver, and let it drop a connection on which a handler has got 25006.
+- If your library has an option for its deadline, set it to LIBRARY_TIMEOUT. A library without any
+  deadline lacks the feature deadlines.
+- Add POST /password. It changes the application's password to the header Password, in the usual way
+  of its driver, and responds with 204.
+
+Our scripts set both timeouts to 1, as in apps/run.sh --failover flask. The rules mostly wait, so
+the scripts run two halves side by side, each with a server of its own. With FAILOVERS=defaults,
+they measure the recovery with the defaults of the library and of the server.
+"""
 
 import contextlib
 import re

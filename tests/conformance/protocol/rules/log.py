@@ -1,6 +1,43 @@
 """What a library tells the operator. Each line comes once per route, and names the route.
 
 check.py runs these rules first, so that no other one has used up a line that must not come yet.
+
+The rules test only some of the lines that a library has to log, all of which follow. Name each
+route by the pattern that a route rule would have, and match such patterns with and without the
+application's path prefix (tests/vectors/routes.json). Log every occurrence of these:
+
+- When a slow handler loses its connection, point to idempotency.idle_timeout,
+  idle_in_transaction_session_timeout, transaction_timeout and the pooler's limits, or suggest
+  atomic: false.
+- When an outcome becomes unknown, log an error containing unknown outcome, the claim's principal_id
+  and key, the user id, tenant and correlation id. Never log a guest's id or its hash, because the
+  id is a credential.
+- When you report the event lost_key (see events.py), log an error containing lost its key and the
+  same ids. An operator released or resolved the key too early, or a failover lost it, so someone
+  must check the request's rows.
+- When a client gets the reason other_secret, log an error with the label of the missing secret and
+  the name of your setting, or say that the stored response cannot be opened. Once per label is
+  enough.
+- When PostgreSQL misses a deadline, log that it "did not reply". Log other lost connections too,
+  and each one that was "read-only".
+- When you doom a request, name its route, and suggest atomic: false.
+- When the database is too old, log the command that updates it.
+- When our functions fail with 42501, or the role cannot use their schema, suggest a call of
+  idempotency_grant, with that role and the schema of our functions.
+
+Warn once per route, and name the option that helps, when:
+
+- Open returns 400 invalid_format, and the format is not text.
+- In one-transaction mode, an error response rolls back a handler's commit.
+- A non-secret response is stored without a cookie that the handler set. Never log its value.
+- A client gets outcome_unknown without a reason. List the fixes: bookkeeping_tables, atomic: true,
+  or that status in temporary_statuses.
+- In own-commits mode, close stores an error response after a transient database error.
+- A success other than a redisplayed form has no hook and no mark (or, in one transaction, no
+  statement), because its effects are then unprotected.
+- A required key comes without a user.
+- A keyed request gains a user only during its handler. Never claim that late.
+- A successful keyed write bypassed your library, or you saw only part of its body.
 """
 
 import re

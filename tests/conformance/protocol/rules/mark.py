@@ -1,4 +1,10 @@
-"""The law of own commits: the handler runs as without a key, and no retry repeats its writes."""
+"""The law of own commits: the handler runs as without a key, and no retry repeats its writes.
+
+Except on Citus, a library may skip the mark for a query that looks read-only. It then follows the
+query, in the same transaction, with a check that fails if pg_current_xact_id_if_assigned() is not
+null. A failed check rolls the query back, so the library repeats it with the mark. READ ONLY is no
+substitute, because a function can catch the resulting error and lose its write.
+"""
 
 from proxy import LOSE_REPLY
 from rules import rule

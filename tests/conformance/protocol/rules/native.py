@@ -1,4 +1,30 @@
-"""Handlers that use the ORM and the responses of their framework, which a script cannot do."""
+"""Handlers that use the ORM and the responses of their framework, which a script cannot do.
+
+A service with the feature native has the route /native/KIND, whose handler is written in the usual
+way of its framework, with the default options of the library. That handler inserts order into
+conformance.effects, runs the header Statement in the same transaction if there is one, and responds
+with 201 and {"name": "order"}. It takes GET, POST, PUT and DELETE. The route /native/own/KIND does
+the same with own commits.
+
+A middleware before the library copies Correlation-Id to the response, and Token too, once the
+handler has responded. If the framework makes the response before the handler runs (the feature
+response_object), that middleware also gives it the Content-Type in the header Response-Type. These
+kinds do something else:
+
+- text, html, redirect, empty, file, stream: sends the response that its rule below expects.
+- missing: ends with the framework's 404.
+- refused: throws an exception, which the application turns into a 409.
+- declined: does the same with a plain object. This is the feature thrown_values.
+- known: responds with known at once, and inserts its row only if the framework then says that it
+  has not responded. A library that holds the response back must not make the framework say so. This
+  needs response_object.
+- transactions: rolls one transaction back, commits kept, and commits parallel in three transactions
+  at once.
+- errors: also ignores statements that fail, catches a duplicate in conformance.customers, and
+  inserts the name that it finds there.
+- job: also calls conformance.job() after the commit.
+- upload: inserts the content of the uploaded file.
+"""
 
 import itertools
 from collections.abc import Callable

@@ -1,4 +1,30 @@
-"""A server that is alive, but slower than any default deadline. The service sets no timeout."""
+"""A server that is alive, but slower than any default deadline. The service sets no timeout.
+
+To a client, a commit that waits for a synchronous standby looks like a dead server. But its backend
+stays if you disconnect, and a cancelled commit succeeds without the standby. So a library keeps
+these rules:
+
+1. Never apply your default deadline to a round trip that commits, except until its BEGIN has
+   replied. A write outside a transaction also commits.
+2. End that wait only through TCP, or a timeout that the application has set.
+3. Give up by closing the socket, and never let a cancel request reach a commit. If your driver
+   cancels when its socket closes, stop waiting but leave the connection alone, unless the server
+   has no synchronous standby.
+4. If an own-commits close has a deadline, set a shorter lock_timeout. Restart its minute of retries
+   after 55P03, 57014, 53300 or a missed deadline, because the server is only busy.
+5. Wherever you recommend a client-side timeout, also recommend limits on the server for the
+   service's role, which end the backends that have lost their client.
+
+The tests stall the synchronous standby, lock the key table, and run a slow deferred trigger, each
+for longer than a library's default deadline. Start the service without any timeout, connect it over
+TCP on the same Linux machine without the proxy, and reset wait_timeout. Then pass check.py
+--slow-server, as a superuser of a server that nothing else uses. Set WITHOUT_POOL=1 if your
+framework opens a connection for each request.
+
+Each rule takes a minute and a half, so our scripts run them side by side, as in apps/run.sh
+--slow-server flask. Each prints the highest number of backends, how many of them had lost their
+client, and the open cases.
+"""
 
 import contextlib
 import math

@@ -139,7 +139,7 @@ func withGorm(t *testing.T, w *wire) (idempotency.Database, placeOrder) {
 
 var dataLayers = map[string]struct {
 	open       dataLayer
-	roundTrips []int32 // without a key, with one, and for the replay, as in docs/benchmarks
+	roundTrips []int32 // without a key, with one, and for the replay, as in tests/bench/results
 }{
 	"pq":        {withPq(""), []int32{4, 9, 4}},
 	"pq binary": {withPq("binary_parameters=yes"), []int32{3, 6, 3}},
