@@ -1,5 +1,4 @@
 // Canonical JSON: the order of members, and writing the parsed text once in that order.
-// Called by the fingerprint and by idempotency_canonical_json.
 #include "idempotency/core/canonical_json.hpp"
 
 #include <algorithm>

@@ -1,5 +1,4 @@
 // The strict JSON parser: grammar (RFC 8259), UTF-8 (RFC 3629) and the limits of I-JSON (RFC 7493) in one loop, which also writes.
-// Called by canonical_json.cpp.
 #include "core/canonical_json_parser.hpp"
 
 #include <cstring>

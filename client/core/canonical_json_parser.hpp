@@ -1,5 +1,4 @@
 // The strict JSON parser behind canonical JSON (RFC 8259): one pass, iterative, no exceptions.
-// Used by canonical_json.cpp only.
 #pragma once
 
 #include <cstddef>

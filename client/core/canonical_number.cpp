@@ -1,5 +1,4 @@
 // Numbers in canonical JSON: decimal text to the shortest text of its double, laid out as ECMAScript does.
-// Called by canonical_json_parser.cpp.
 #include "core/canonical_number.hpp"
 
 #include <algorithm>

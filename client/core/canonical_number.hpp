@@ -1,5 +1,4 @@
 // Numbers in canonical JSON: the ECMAScript text of an IEEE 754 double (RFC 8785 section 3.2.2.3).
-// Called by the parser of canonical JSON for numbers whose text is not canonical at sight.
 #pragma once
 
 #include <cstddef>

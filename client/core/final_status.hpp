@@ -1,5 +1,4 @@
 // Which HTTP statuses are final: they are stored, and every retry gets them.
-// Used by the extension and the client library.
 #pragma once
 
 #include <algorithm>

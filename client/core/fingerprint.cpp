@@ -1,5 +1,4 @@
 // The fingerprint of a request, on OpenSSL's SHA-256.
-// Called by the extension, the client library and idempotency-fingerprint.
 #include "idempotency/core/fingerprint.hpp"
 
 #include "core/long_numbers.hpp"

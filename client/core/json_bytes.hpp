@@ -1,5 +1,4 @@
 // The bytes of JSON text: runs of plain string characters, white space, UTF-8 sequences; sixteen bytes at a time.
-// Used by the parser and the writer of canonical JSON, and by the extension's reader of responses.
 #pragma once
 
 #include <bit>

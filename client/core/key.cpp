@@ -1,5 +1,4 @@
 // Idempotency keys: the header's value, and keys that are made from other values.
-// Called by the extension and the client library.
 #include "idempotency/core/key.hpp"
 
 #include <algorithm>

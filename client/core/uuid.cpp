@@ -1,5 +1,4 @@
 // UUIDs as text.
-// Called by the extension and the client library.
 #include "idempotency/core/uuid.hpp"
 
 namespace idempotency {

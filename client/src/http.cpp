@@ -1,5 +1,4 @@
 // HTTP values: header fields without case, the path without its query.
-// Called by the stage, adapters and handlers.
 #include "idempotency/http.hpp"
 
 #include <algorithm>

@@ -1,5 +1,4 @@
 // idempotency-doctor: looks at one database and says what is wrong with its key store, and what to type.
-// Called by people and by monitoring.
 #include <CLI/CLI.hpp>
 #include <iostream>
 

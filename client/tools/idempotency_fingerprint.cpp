@@ -1,5 +1,4 @@
 // idempotency-fingerprint: the fingerprint of a request on the command line, and why it is what it is.
-// Called by people who look into a reused key, and by scripts in other languages.
 #include <CLI/CLI.hpp>
 #include <fstream>
 #include <iostream>

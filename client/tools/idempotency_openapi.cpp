@@ -1,5 +1,4 @@
 // idempotency-openapi: checks how an OpenAPI description declares idempotent operations, and writes the table that the stage runs on.
-// Called by people and CI.
 #include <CLI/CLI.hpp>
 #include <iostream>
 

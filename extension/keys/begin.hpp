@@ -1,5 +1,4 @@
 // idempotency_begin, for the functions that are built on it.
-// Used by complete, request, open and close.
 #pragma once
 
 #include "keys/key_table.hpp"

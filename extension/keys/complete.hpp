@@ -1,5 +1,4 @@
 // Completing a key with its final response.
-// Used by request.
 #pragma once
 
 #include "keys/key_table.hpp"

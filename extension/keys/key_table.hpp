@@ -1,5 +1,4 @@
 // The table idempotency_keys: the SQL statements for one key, and what their errors mean.
-// Used by begin, complete and request.
 #pragma once
 
 #include <cstdint>

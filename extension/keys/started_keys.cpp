@@ -1,5 +1,4 @@
 // The keys that this transaction started, kept right across savepoints, and the check before COMMIT.
-// Called by begin and complete, and by the server's transaction callbacks.
 #include "keys/started_keys.hpp"
 
 #include <algorithm>

@@ -1,5 +1,5 @@
 // The keys that this transaction started. A transaction that leaves one of them in progress does not commit.
-// Called by begin and complete. The server reports savepoints, COMMIT and ROLLBACK.
+// The server reports savepoints, COMMIT and ROLLBACK to it.
 #pragma once
 
 #include "keys/key_table.hpp"

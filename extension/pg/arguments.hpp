@@ -1,5 +1,5 @@
 // Reads the arguments of an SQL function into plain C++ values, and refuses those that make no sense.
-// Used by the subjects; each function names the argument as the SQL declaration does.
+// Each function names the argument as the SQL declaration does.
 #pragma once
 
 #include <initializer_list>

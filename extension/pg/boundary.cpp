@@ -1,5 +1,4 @@
 // The cold half of the boundary: taking an error from the server, and giving one back.
-// Called by the templates of boundary.hpp only.
 #include "pg/boundary.hpp"
 
 #include <algorithm>

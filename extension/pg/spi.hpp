@@ -1,5 +1,4 @@
 // SPI as C++: a connection for the length of a scope, and statements.
-// Used by every subject that runs SQL.
 #pragma once
 
 #include <cstdint>

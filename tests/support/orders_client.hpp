@@ -1,5 +1,4 @@
 // An HTTP client of the orders contract (client/examples/openapi.yaml), with what tests ask about its responses.
-// Used by the conformance suite and by the tests that start the orders server themselves.
 #pragma once
 
 #include <gmock/gmock.h>

@@ -1,5 +1,4 @@
 // The counting and cutting proxy.
-// Called by the round trip and fault tests.
 #include "proxy.hpp"
 
 #include <fcntl.h>

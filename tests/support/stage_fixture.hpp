@@ -1,5 +1,4 @@
 // A stage on a database of its own, with a table of effects that handlers write to.
-// Used by the stage's integration tests.
 #pragma once
 
 #include <gmock/gmock.h>

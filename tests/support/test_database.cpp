@@ -1,5 +1,4 @@
 // Databases for tests.
-// Called by the integration tests.
 #include "test_database.hpp"
 
 #include <gtest/gtest.h>

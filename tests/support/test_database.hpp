@@ -1,5 +1,4 @@
 // A database of its own for a test, with the migrations and the example's tables in it.
-// Used by the integration tests.
 #pragma once
 
 #include <string>

@@ -1,5 +1,4 @@
 // Keys for tests.
-// Used by every test that sends Idempotency-Key.
 #pragma once
 
 #include <chrono>

@@ -1,5 +1,4 @@
 // Problem documents (RFC 9457): the body of an error response.
-// Used by handlers and by the stage.
 #pragma once
 
 #include <map>

@@ -1,5 +1,4 @@
 // Runs the checks on one database.
-// Called by idempotency_doctor.cpp.
 #pragma once
 
 #include <string>

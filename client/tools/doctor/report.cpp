@@ -1,5 +1,4 @@
 // The doctor's output and exit status.
-// Called by idempotency_doctor.cpp.
 #include "report.hpp"
 
 #include <algorithm>

@@ -1,5 +1,4 @@
 // The doctor's output and exit status.
-// Called by idempotency_doctor.cpp.
 #pragma once
 
 #include <iosfwd>

@@ -1,5 +1,4 @@
 // An OpenAPI description as it stands in its files: nodes that know their place, and references that are followed.
-// Used by the operations and the rules of idempotency-openapi.
 #pragma once
 
 #include <yaml-cpp/yaml.h>

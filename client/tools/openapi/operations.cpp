@@ -1,5 +1,4 @@
 // Finding the operations in a description.
-// Called by idempotency-openapi.
 #include "operations.hpp"
 
 #include <strings.h>

@@ -1,5 +1,4 @@
 // The operations of a description, as the stage and the rules want to know them.
-// Used by the rules and by the output of idempotency-openapi.
 #pragma once
 
 #include <cstddef>

@@ -1,5 +1,4 @@
 // The output formats of idempotency-openapi.
-// Called by idempotency_openapi.cpp.
 #include "output.hpp"
 
 #include <algorithm>

@@ -1,5 +1,4 @@
 // The output of idempotency-openapi: findings for people, programs and CI, and the operations table.
-// Used by idempotency_openapi.cpp.
 #pragma once
 
 #include <iosfwd>

@@ -1,5 +1,4 @@
 // The rules for operations with an idempotency key.
-// Called by idempotency-openapi lint.
 #include "rules.hpp"
 
 #include <algorithm>

@@ -1,5 +1,4 @@
 // The rules for a description of keyed operations, each with a name.
-// Used by idempotency-openapi lint.
 #pragma once
 
 #include <functional>

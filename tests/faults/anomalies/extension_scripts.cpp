@@ -1,5 +1,4 @@
 // The scripts.
-// Called by extension_test.cpp.
 #include "extension_scripts.hpp"
 
 namespace {

@@ -1,5 +1,4 @@
 // The calls of the extension that run while something fails: every entry point, every outcome.
-// Used by extension_test.cpp.
 #pragma once
 
 #include <ostream>

@@ -1,5 +1,4 @@
 // libFuzzer target: canonical JSON never crashes, and its output is a fixed point with the same value.
-// Called by tests/faults/fuzz/run.
 #include <algorithm>
 #include <cstdint>
 #include <cstdio>

@@ -1,5 +1,4 @@
 // libFuzzer target: the key parser never crashes, and what it accepts is one key in every spelling.
-// Called by tests/faults/fuzz/run.
 #include <cstdint>
 #include <cstdlib>
 #include <cstring>

@@ -1,5 +1,4 @@
 // Canonical JSON (RFC 8785), the form of a request body that the fingerprint covers.
-// Used by the fingerprint, in the server and in the client library.
 #pragma once
 
 #include <cstddef>

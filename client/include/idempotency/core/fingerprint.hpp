@@ -1,5 +1,4 @@
 // The fingerprint of a request: what decides between a replay and a reused key.
-// Used by the extension, the client library and idempotency-fingerprint.
 #pragma once
 
 #include <array>

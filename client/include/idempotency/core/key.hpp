@@ -1,5 +1,4 @@
 // Idempotency keys: reading the header, and making a key from other values.
-// Used by the extension and the client library.
 #pragma once
 
 #include <cstdint>

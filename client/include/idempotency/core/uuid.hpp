@@ -1,5 +1,4 @@
 // UUIDs.
-// Used by the extension and the client library.
 #pragma once
 
 #include <array>
