@@ -2,8 +2,8 @@
 Gem::Specification.new do |spec|
   spec.name = 'pg_idempotency'
   spec.version = '2.0.0'
-  spec.summary = 'The HTTP header Idempotency-Key for Rails, in the same PostgreSQL transaction ' \
-                 'as your own writes'
+  spec.summary = 'The HTTP header Idempotency-Key for Rails, with the keys in your own ' \
+                 'PostgreSQL database'
   spec.authors = ['the pg_idempotency authors']
   spec.license = 'PostgreSQL'
   spec.files = Dir['lib/**/*.{rb,tt}', 'sig/*.rbs', 'README.md', 'LICENSE', 'schema.sql']

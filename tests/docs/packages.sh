@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows the first screen of each package's README, and the labelled examples of packages.md and production.md. Prints a line per step.
+# Follows the first screen of each package's README, and the labelled examples of packages.md. Prints a line per step.
 # Each installation is where the package's own command puts it, outside of the search path.
 # The tests of each package run the other blocks of its README.
 . "$(dirname "$0")/../support/lib.sh"
@@ -45,7 +45,7 @@ checks_installation() { # DATABASE COMMAND
 
 rolls_out_one_route() {
   {
-    example packages-one-route &&
+    echo "const routes = $(grep -oP "^ +\*   \K\{ '/\*\*'.*" client/node/src/index.d.ts);" &&
       sed "s|req.user?.id }|req.user?.id, routes }|; s|'/orders'|['/orders', '/returns']|" "$terminal/shop/hello.mjs"
   } >"$terminal/shop/gradual.mjs" && end_service && start_service 'node gradual.mjs' &&
     responses_are '201 201true' "${uuid7/c001/c002}" && responses_are '201 201' "${uuid7/c001/c003}" /returns
@@ -67,7 +67,7 @@ store() { # ACTION RESPONSE BODY
 }
 forgets_a_stored_secret() {
   store 'POST /projects/7/tokens' '{"status": 303, "headers": {"Location": "/?token=a"}, "has_effect": true}' '' &&
-    is 'POST /projects/7/tokens' postgres "$(example packages-covered-actions)" &&
+    is 'POST /projects/7/tokens' postgres "SELECT action FROM idempotency.idempotency_keys WHERE action LIKE '%tokens'" &&
     run_example packages-forget-secrets postgres &&
     is '409|one_time_secret' postgres "SELECT status, convert_from(body, 'UTF8')::json ->> 'reason' FROM $(open_call 'POST /projects/7/tokens')"
 }
@@ -143,7 +143,7 @@ fastapi_replays() {
 }
 new_django_project() {
   typed 'django-admin startproject shop . && createdb shop_django' &&
-    cp tests/docs/django_shop/{models,urls,auth,hook_tests}.py "$terminal/shop/shop" &&
+    cp tests/docs/django_shop/{models,urls,auth,tests,hook_tests}.py "$terminal/shop/shop" &&
     {
       echo "DATABASES = {'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': 'shop_django'}}"
       echo "INSTALLED_APPS += ['shop']"
@@ -153,16 +153,14 @@ new_django_project() {
     end_service && start_service "$django manage.py runserver --noreload $port"
 }
 django_ignores_anonymous_key() { responses_are '201 201' "$uuid7" && grep 'in an anonymous request' "$terminal/service"; }
-django_tests_pass() {
-  example django-test >"$terminal/shop/shop/tests.py" &&
-    ends_with 0 '^Ran 4 tests' typed "$django manage.py test --pattern '*tests.py'"
-}
+django_tests_pass() { ends_with 0 '^Ran 4 tests' typed "$django manage.py test --pattern '*tests.py'"; }
 django_finds_principal() {
   example django-principal >>"$terminal/shop/shop/settings.py" && restart_service &&
     responses_are '201 201true' "$uuid7"
 }
 observer_gets_events() {
-  example python-observer >>"$terminal/shop/shop/settings.py" && typed 'export PYTHONUNBUFFERED=1' &&
+  sed -n 's/^# *\(pg_idempotency.observers.*\)/import pg_idempotency; \1/p' client/python/pg_idempotency/__init__.py \
+    >>"$terminal/shop/shop/settings.py" && typed 'export PYTHONUNBUFFERED=1' &&
     restart_service && responses_are '201true 201true' "$uuid7" && grep 'replayed.*POST /orders' "$terminal/service"
 }
 
@@ -178,17 +176,17 @@ test_that 'FastAPI: a retry gets the first response' fastapi_replays
 test_that 'FastAPI: a stranger gets no replay' responses_are '401 401' "$uuid7" /orders wrong
 test_that 'Django: a new project takes the settings of the README' new_django_project
 test_that 'Django: the key of an anonymous request has no effect, and the log says so' django_ignores_anonymous_key
-test_that 'Django: the test of the guide passes, and hooks run as it says' django_tests_pass
+test_that 'Django: a test of a retry passes, and hooks run as the docstring says' django_tests_pass
 test_that 'Django: IDEMPOTENCY_PRINCIPAL protects a view that authenticates' django_finds_principal
 test_that 'Django: an observer gets the events' observer_gets_events
-test_that 'Django: migrate checks an installation' checks_installation shop_django "$django $(example django-check)"
+test_that 'Django: migrate checks an installation' checks_installation shop_django "$django $(example django-migrate)"
 end_service
 
 # Rails.
 
 rails_tests_pass() {
   echo "Rails.application.configure { $(example rails-fixtures) if Rails::VERSION::MAJOR >= 7 }" >>"$terminal/shop/config/environments/test.rb"
-  example rails-test >"$terminal/shop/test/retry_test.rb" && cp tests/docs/rails_shop_test.rb "$terminal/shop/test" &&
+  cp tests/docs/rails_{retry,shop}_test.rb "$terminal/shop/test" &&
     ends_with 0 '^4 runs, .* 0 failures, 0 errors' typed '(PARALLEL_WORKERS=1 bin/rails test)'
 }
 # Warden is not here, so a middleware takes its place.
@@ -205,7 +203,8 @@ middleware_replays() {
 open_terminal rails
 test_that 'ruby: a new application' new_rails_application
 first_screen_works ruby shop_development
-test_that 'Rails: the test of the guide passes, and keys and hooks do what it says' rails_tests_pass
+test_that 'Rails: a test of a retry passes, and keys and hooks do what the gem says' rails_tests_pass
 test_that 'Rails: the middleware protects the user of Devise' middleware_replays
-test_that 'Rails: the command checks an installation' checks_installation shop_development "$(example rails-check)"
+test_that 'Rails: install checks an installation' checks_installation shop_development \
+  "bin/rails runner 'PgIdempotency.install(ActiveRecord::Base.connection)'"
 end_service

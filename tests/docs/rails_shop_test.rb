@@ -1,4 +1,4 @@
-# The claims of client/docs/production.md about Rails. tests/docs/packages.sh runs them in the
+# The claims of pg_idempotency.rb about tests. tests/docs/packages.sh runs them in the
 # application of the README.
 require 'test_helper'
 

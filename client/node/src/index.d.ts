@@ -6,13 +6,65 @@
  * app.use(protect(pool, options)). Pass your pg.Pool or Knex instance, which your code goes on
  * using. Requests without a key are left alone. Unless you set the option atomic: true, you can
  * pass an array of pools, and the keys are then stored in the database of the first pool.
+ *
+ * We see writes only on these pools. A write through another driver, or through a batcher that
+ * several requests share, needs markEffect(). A shared queue or client calls back without the
+ * request's context, so bind such callbacks: queue.add(AsyncResource.bind(task)).
+ *
+ * After a failover, our own statements time out after the pool's query_timeout (at least a second),
+ * plus any wait for a concurrent duplicate. Without query_timeout they get a minute, and commits
+ * have no limit. As always with pg, the loss of a client that you have borrowed ends the process,
+ * unless you listen for its event "error". To survive the loss of any client:
+ *
+ *   pool.on('connect', (client) => client.on('error', () => {}))
+ *
+ * The package patches these objects, but no globals or prototypes:
+ * - To see statements: the pool's connect() and query(), each client's query(), and Knex's
+ *   acquireConnection() and releaseConnection().
+ * - To capture responses: the response's output methods, Fastify's reply.send(), and Koa's
+ *   ctx.body, which is read-only during a replay. A short stream is sent in one piece, and setting
+ *   a header after the response is ignored instead of throwing.
+ * - To let a handler finish after its client has gone: the request's signal, and the socket's
+ *   emit(), destroy() and properties such as destroyed. Your code learns of the disconnect only
+ *   after it has responded.
+ * - In idempotentRoutes(): the application's handle(), and the handler lists of its routes.
+ *
+ * The package also listens for the requests of your HTTP server, to log writes with a key that
+ * never reach an adapter. That warning can miss these cases:
+ * - No request has reached an adapter yet, unless you use Fastify or idempotentRoutes().
+ * - Middleware responds with a 301 or 302, which we take for a redirect to the login. We assume the
+ *   same for every 301 or 302 in Koa, Hono and NestJS, and outside of the Fastify plugin's scope,
+ *   because we cannot see the route there.
+ * - A handler of Next.js, SvelteKit or React Router lacks keyed().
+ * - The option routes is a function, and the route belongs to Koa or Hono, or is outside of the
+ *   Fastify plugin's scope.
  */
 export function protect(
   pool: object | readonly object[],
   options: Options,
 ): Wrappers['middleware'] & Wrappers;
 
-/** Like protect(), but it returns a new pool, for an ORM that hides its own. Pass a pg.Pool. */
+/**
+ * Like protect(), but it returns a new pool, for an ORM that hides its own. Pass a pg.Pool.
+ *
+ * Connection settings then come from your pg.Pool, which stays open when you close the ORM. Give
+ * the new pool to the ORM like this:
+ *
+ *   Drizzle      drizzle(pool)
+ *   Kysely       new Kysely({ dialect: new PostgresDialect({ pool }) })
+ *   TypeORM      new DataSource({ ...options, ...typeOrmOptions(pool) })
+ *   Knex         connectKnex(knex({ client: 'pg' }), pool)
+ *   Sequelize 6  connectSequelize(new Sequelize({ dialect: 'postgres' }), pool)
+ *   MikroORM     MikroORM.init(mikroOrmOptions(pool, options))
+ *   Prisma 7     connectPrisma(new PrismaClient({ adapter: new PrismaPg(pool) }), pool)
+ *   Prisma 8     postgres({ contract, pg: pool })
+ *
+ * The functions for ORMs throw if the ORM's connection settings have a stricter isolation level
+ * than the pool's. Move that level to the pool, or to the role with ALTER ROLE if PgBouncer drops
+ * options:
+ *
+ *   new pg.Pool({ options: '-c default_transaction_isolation=serializable' })
+ */
 export function idempotency<Pool extends object>(
   pool: Pool,
   options: Options,
@@ -36,6 +88,19 @@ export interface Wrappers {
   /**
    * A middleware for Express or node:http that protects everything after it, such as a GraphQL
    * server.
+   *
+   * Retries are compared by req.body, so register body parsers first. If middleware changes the
+   * body, keep the original bytes in req.rawBody. Streaming parsers, such as skipper and
+   * graphql-upload, go after this middleware. If an earlier parser removes a file from an upload,
+   * retries are compared without that file. The log says so, but it relies on Content-Length, so it
+   * can miss a file of a few kilobytes, or any file without that header.
+   *
+   * Other frameworks on node:http, such as AdonisJS, do not expose the parsed body. Copy its fields
+   * to req.body first, and list uploads in req.files as [{ fieldname, originalname, path }].
+   *
+   * On AWS Lambda, Express, Koa and Fastify work unchanged behind the usual adapters, such as
+   * serverless-http. But onCommit() hooks may never finish, because Lambda freezes the process
+   * after the response.
    */
   middleware(request: any, response: any, next: (error?: any) => void): void;
   /** Wraps a handler or a router of Express: app.use('/api/v1', idempotent(api)). */
@@ -55,6 +120,12 @@ export interface Wrappers {
    * routers, but not mounted applications, nor routes that a middleware serves. If such an
    * uncovered route gets a key, the log names the route. The log also names a route that has
    * earlier handlers, because those run again for a retry.
+   *
+   * Each mounted application needs a call of its own. Wrap a handler that a middleware dispatches
+   * with idempotent(), as here for express-openapi-validator:
+   *
+   *   const resolver = (...args) => idempotent(validator.resolvers.defaultResolver(...args));
+   *   app.use(validator.middleware({ ...options, operationHandlers: { basePath, resolver } }));
    */
   idempotentRoutes<Router>(router: Router): Router;
   /**
@@ -67,6 +138,14 @@ export interface Wrappers {
    *
    * With a key, a client's disconnect does not fire request.signal until the handler has responded.
    * The signal also fires if the handler streams its response and we give up waiting for the end.
+   *
+   * The status has to be from 200 to 599, so exclude WebSocket upgrades. We cannot store an error
+   * response that the handler throws, because the framework builds it later. If the handler has
+   * committed a write, retries learn only that status.
+   *
+   * React Router 7 needs future.v8_middleware. Its client appends .data to the path of a form, so
+   * list both paths in the option routes. SvelteKit 2 sends a 200 for fail() with use:enhance, and
+   * for an exception in a remote function, so earlier writes commit and the error is replayed.
    */
   keyed<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
   /**
@@ -84,25 +163,62 @@ export interface Wrappers {
    * and holds no connection between them. If another adapter of this package runs first, such as
    * app.use(protection), the route needs the rule atomic: true, and middleware between that adapter
    * and inSteps() must not write or lock a row.
+   *
+   * client/examples/recipes/charge_card.mjs in our repository is a complete service.
    */
   inSteps<Handler extends (...args: any[]) => unknown>(handler: Handler): Handler;
-  /** A plugin for Fastify. It works for the routes that you add after it. */
+  /**
+   * A plugin for Fastify. It works for the routes that you add after it.
+   *
+   * Hooks for onSend that you add after the plugin run after the commit, and also for replays. They
+   * get a copy of the payload, in which a web stream has become a Node stream. If an earlier onSend
+   * hook puts the body into an envelope, it does so again for a replay. The client still gets the
+   * stored body, but a later hook that signs the payload sees two envelopes.
+   *
+   * With a key, inject() gets a 415 if no parser has read the body, and an exception after
+   * reply.hijack() causes a 500. In one transaction, the response bypasses functions that you have
+   * put around reply.raw.end.
+   *
+   * In NestJS, guards run after this plugin and are skipped for replays, so principal() has to
+   * authenticate the request itself.
+   */
   fastify(instance: any): Promise<void>;
   /**
    * A middleware for Hono that protects everything after it: app.use(hono). Option functions such
    * as principal() get the Request and Hono's context, and handlers find c.req.raw.idempotency.
+   *
+   * The status has to be from 200 to 599, so exclude WebSocket upgrades.
    */
   hono(context: any, next: () => Promise<void>): Promise<void>;
   /**
    * A middleware for Koa that protects everything after it: app.use(koa). Option functions such as
    * principal() get Koa's context in place of a request, and handlers find ctx.idempotency.
+   *
+   * If each route has its own middleware for authentication, replace that with the following, so
+   * that ours runs once the user is known. In Strapi, do this to strapi.get('auth').authenticate in
+   * register().
+   *
+   *   (ctx, next) => authenticate(ctx, () => koa(ctx, next))
+   *
+   * We also store what earlier middleware does to the body after `await next()`, such as
+   * compression. For a replay, that middleware finds the stored body in ctx.body, decompressed, and
+   * parsed if it is JSON. In one transaction, earlier middleware resumes before the commit, so it
+   * must not wait for the handler's rows.
    */
   koa(context: any, next: () => Promise<unknown>): Promise<unknown>;
-  /** An interceptor for NestJS on Express: app.useGlobalInterceptors(interceptor). */
+  /**
+   * An interceptor for NestJS on Express: app.useGlobalInterceptors(interceptor).
+   *
+   * Guards run before it, so principal() can read request.user. For GraphQL, use the middleware
+   * instead.
+   */
   interceptor: { intercept(context: any, next: any): Promise<any> };
   /**
    * For a graceful shutdown: resolves when the running handlers have responded and their keys are
    * closed, also if their clients have gone. Call it after server.close(), and before pool.end().
+   *
+   * If the pool has a query_timeout and the key table is locked, we go on storing a response in the
+   * background, so ending the pool without drain() can lose that response.
    */
   drain(): Promise<void>;
 }
@@ -112,6 +228,9 @@ export interface Wrappers {
  * role may install it, and otherwise the same functions in PL/pgSQL. You can call it any number of
  * times. If you pass a client with an open transaction, the installation is part of that
  * transaction. Otherwise it runs in a transaction of its own.
+ *
+ * It reads schema.sql, which bundlers omit, so a bundled application needs this command instead:
+ * npx pg-idempotency install
  */
 export function install(
   poolOrClient: { query(text: string): Promise<unknown> },
@@ -128,6 +247,12 @@ export function install(
  *
  * Throws if Knex's connection settings have a stricter isolation level than those of the pool. If a
  * function gives these settings, the pool refuses to connect instead.
+ *
+ * Like Knex itself, this listens for errors on each client of the pool. The loss of a client is
+ * then logged, and does not end the process. If a client holds a session lock, handle its loss
+ * yourself, or two processes can act as the lock's holder:
+ *
+ *   client.on('error', () => process.exit(1))
  */
 export function connectKnex<Knex extends { client: unknown }>(knex: Knex, pool: object): Knex;
 
@@ -137,6 +262,9 @@ export function connectKnex<Knex extends { client: unknown }>(knex: Knex, pool: 
  * connectionTimeoutMillis, it gets the value of Sequelize's option pool.acquire.
  *
  * Throws if dialectOptions have a stricter isolation level than the settings of the pool.
+ *
+ * It listens for errors on each client of the pool, so see connectKnex() if a client holds a
+ * session lock.
  */
 export function connectSequelize<Sequelize extends { connectionManager: unknown }>(
   sequelize: Sequelize,
@@ -155,6 +283,9 @@ export function typeOrmOptions(pool: object): { driver: object };
  * schema, add that schema to schemaGenerator.ignoreSchema.
  *
  * If driverOptions have a stricter isolation level than the pool, MikroORM fails to connect.
+ *
+ * MikroORM 6 takes these options too, and also needs this call:
+ * connectKnex(orm.em.getConnection().getKnex(), pool)
  */
 export function mikroOrmOptions<Own extends object = object>(
   pool: object,
@@ -182,11 +313,17 @@ export interface Options {
   /**
    * The id of the user's tenant, if one user id can occur in several. It gets the same arguments as
    * principal(), and is called only if there is a user or a guest.
+   *
+   * The tenant is part of a key's principal, so keys that were stored before you added this option
+   * are not found.
    */
   tenant?(request: any, context?: any): Id | Promise<Id>;
   /**
    * The secret id of a visitor, such as a session cookie or the token of a cart. It gets the same
    * arguments as principal(), and is called only if there is no user.
+   *
+   * PostgreSQL gets only a hash of this id. Signing in or out changes the principal, so a retry
+   * with the new cookie does not find the stored response.
    */
   guest?(request: any, context?: any): Id | Promise<Id>;
   /**
@@ -207,6 +344,13 @@ export interface Options {
    * apply in their order. In a mounted application, a pattern matches the path with its prefix and
    * without it. A wrong pattern or rule throws at once. A function of the request can return the
    * rules instead.
+   *
+   * In a pattern, * matches one segment, as do :id, {id} and <int:id>. A final ** matches the path
+   * before it and everything below. Matching ignores the query, case, percent-encoding and extra
+   * slashes. Write the full path for an Express router, a list of mount paths, NestJS's global
+   * prefix and keyed(). To begin with a single route, exclude all others:
+   *
+   *   { '/**': { exclude: true }, 'POST /orders': { exclude: false } }
    */
   routes?: Record<string, Rules> | RuleFunction;
   /** The default for routes that do not set the rule `atomic`. It is false unless you set it. */
@@ -222,6 +366,12 @@ export interface Options {
    * 413 only if it has to be parsed: an upload, a form with idempotencyField(), or a body on a
    * route with ignoredFields. The default is 100,000. A body of which only the result of your
    * parser is left has that parser's limit instead.
+   *
+   * After decompression, the default allows 2.1 MiB of JSON or of text in a form, 10,000 fields and
+   * 100,000 escapes in a URL-encoded form, and 136 KiB for the headers of an upload's parts. No
+   * value allows more than 64 MiB of JSON or text. Each concurrent request can take memory in
+   * proportion, so choose the lowest value that your clients need. Any body with a key is limited
+   * to 2 GB, and a large one is buffered in a temporary file.
    */
   maxBodyValues?: number;
   /** The name of the operation in the table and in events. The default is the method and path. */
@@ -292,6 +442,48 @@ export interface Rules {
    *   for up to 10 seconds, and other types for 0.2 seconds, except server-sent events. A stream
    *   has 10 seconds to end after its client has gone. If it takes longer, or exceeds 64 MB, it is
    *   not stored, and retries get a 409 response_not_kept if the handler has written.
+   * - A success does not wait for a transaction that the handler has begun, so it replays even if
+   *   that transaction rolls back. Commit before you respond. A transaction that middleware begins
+   *   only at the handler's first query counts as the handler's.
+   * - If a success waits for the commit of earlier middleware, only a replay has the headers that
+   *   we add. If that transaction never ends, the key stays claimed, as after a crash.
+   * - A query with several statements counts as a write even on the tables in the setting
+   *   bookkeeping_tables.
+   *
+   * With true, all clients of the request share one connection, so they see each other's
+   * uncommitted rows, and parallel transactions run one after the other. Also:
+   * - Nothing is sent before the commit, even after flushHeaders(). After that call, or in keyed(),
+   *   a stream has 10 seconds to end.
+   * - Queries and transactions that are open when you respond finish before the commit, and have 10
+   *   seconds for that. Later queries wait for the commit, and fail if it fails.
+   * - A client that earlier middleware has borrowed is outside of the transaction, and a burst of
+   *   such requests can deadlock the pool. Keep own commits there.
+   * - If no connection is free within connectionTimeoutMillis, the request gets a 503. A GraphQL
+   *   response that reports a deadlock or a timeout becomes a 5xx too.
+   * - A timeout rolls the request back, and its later queries fail. We assume a timeout for any 408
+   *   or 504, for a 5xx from a timer or from earlier middleware, and (except in NestJS) for an
+   *   error with the status 503. So use 408 or 504 for your own timeouts. A timeout outside of
+   *   keyed() does not stop the handler, so the retry gets a replay.
+   * - If the client has gone and the handler runs no query for five minutes, we roll back.
+   *
+   * In one transaction, the following could leave other rows than they would without a key. So the
+   * request gets a 500 and commits nothing, even if the handler catches the error, and the log
+   * names the cause. Change the handler, or keep own commits, if it:
+   * - Runs COMMIT AND CHAIN, PREPARE TRANSACTION, VACUUM, or a procedure that commits.
+   * - Changes the isolation level. Use the option isolationLevel instead.
+   * - Responds with a 3xx other than 301, 302 or 303 after a write or onCommit().
+   * - Succeeds while a transaction stays open.
+   * - Rolls back a transaction after writing outside of it while it was open, for example through
+   *   the pool. <!-- refusal: node-write-beside-rollback -->
+   * - Commits, or writes through the pool, while another of its transactions violates a deferred
+   *   constraint. <!-- refusal: node-deferred-constraint -->
+   * - Catches a failed statement after 50 writes outside of a transaction. Put that statement into
+   *   a transaction. <!-- refusal: node-failure-after-many-writes -->
+   * - Alternates between two open transactions, runs a query while its cursor is open, or uses a
+   *   client that it has released during a transaction.
+   * - Uses the pool or a second client for SET LOCAL during a transaction, or for a write during a
+   *   read-only transaction.
+   * - Catches a syntax error in a query with several statements that contains BEGIN or COMMIT.
    */
   atomic?: boolean;
   /**
@@ -324,6 +516,9 @@ export interface Rules {
 /**
  * A hidden field for an HTML form, with a key of its own at each use. A double click then has one
  * effect. Do not escape it.
+ *
+ * The field takes precedence over the header, and works with Turbo and htmx. All submissions of one
+ * rendered form derive the same key('charge'), so render a new field before a second payment.
  */
 export function idempotencyField(): string;
 
@@ -387,6 +582,8 @@ export interface Idempotency {
    * Calls a function after the commit, for jobs and emails. It is not called if the request is
    * refused, and never twice. In a step, it follows that step's commit. With own commits, it
    * follows a response below 400.
+   *
+   * A crash can skip the function, and its errors are only logged.
    */
   onCommit(call: () => unknown): void;
   /**

@@ -28,7 +28,7 @@ test('a process survives a lost client after connectKnex(), as with Knex, and lo
   assert.deepEqual([stdout, stderr.match(LOGGED_LOSS)?.length], ['survived\n', 1]);
 });
 
-test("the README's listener ends a process after connectKnex()", () => {
+test('the documented listener ends a process after connectKnex()', () => {
   const { status, stdout, stderr } = loseLock('connectKnex()', 'listens');
   assert.deepEqual([status, stdout, stderr], [1, '', '']);
 });
@@ -50,8 +50,8 @@ for (const [name, setUp] of Object.entries({ protect, idempotency })) {
   });
 }
 
-test("a process survives a lost client with the upgrading page's listener", () => {
-  assert.equal(loseLock("the upgrading page's listener").stdout, 'survived\n');
+test('a process survives a lost client with a listener on each client', () => {
+  assert.equal(loseLock('a listener on each client').stdout, 'survived\n');
 });
 
 test('a connection that breaks in pool.query() of a second pool fails only its request', async (t) => {

@@ -5,7 +5,7 @@ import { drizzle } from 'drizzle-orm/node-postgres';
 import knex from 'knex';
 import { Kysely, PostgresDialect, sql } from 'kysely';
 import { connectKnex, idempotency } from 'pg-idempotency';
-import { example } from './manual.mjs';
+import { exampleOfTypes } from './manual.mjs';
 import { newPool, service } from './own_commits.mjs';
 import { newKey, principal } from './support.mjs';
 
@@ -57,8 +57,11 @@ for (const [name, connect] of Object.entries(ORMS)) {
 }
 
 for (const atomic of [true, false]) {
-  test(`atomic: ${atomic}: the README's pool sets the level, with and without a key`, async () => {
-    const pool = newPool(new Function(`return ${example('node-pool-isolation')}`)());
+  test(`atomic: ${atomic}: the documented pool sets the level, with and without a key`, async () => {
+    const Pool = function (options) {
+      return newPool(options);
+    };
+    const pool = new Function('pg', `return ${exampleOfTypes('new pg.Pool')}`)({ Pool });
     const db = knex({ client: 'pg' });
     const respondWithLevel = async () => {
       const { rows } = await db.transaction((tx) => tx.raw(LEVEL));

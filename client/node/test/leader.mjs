@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import pg from 'pg';
 import { connectKnex, idempotency, protect } from 'pg-idempotency';
-import { example } from './manual.mjs';
+import { exampleOfTypes } from './manual.mjs';
 
 const [setUp, listens] = process.argv.slice(2);
 const pool = new pg.Pool({ max: 1 });
@@ -24,8 +24,8 @@ async function serveKey(mode) {
 /** @type {Record<string, () => unknown>} */
 const SET_UPS = {
   'protect()': () => protect(pool, options),
-  async "the upgrading page's listener"() {
-    new Function('pool', example('node-survive-loss'))(pool);
+  async 'a listener on each client'() {
+    new Function('pool', exampleOfTypes('pool.on'))(pool);
     await serveKey({ atomic: false });
   },
   'idempotency()': () => idempotency(pool, options),
@@ -40,7 +40,7 @@ const SET_UPS = {
 await SET_UPS[setUp]();
 
 const client = await pool.connect();
-if (listens) new Function('client', example('node-lost-lock'))(client);
+if (listens) new Function('client', exampleOfTypes('client.on'))(client);
 await client.query('SELECT pg_advisory_lock(pg_backend_pid())');
 
 // once() of node:events would listen for errors too.

@@ -249,11 +249,34 @@ test('the programs in README.md run, and a retry gets the first response', async
     withPool(`${authentication} ${example('node-fastify')}`),
     withPool(`${authentication} ${served(example('node-next'))}`),
   ];
-  const programs = [
-    ...withUsers,
-    appWith(example('node-own-commits')),
-    wholeOf(example('node-steps')),
-  ];
+  const withMarkedEffect = `import { protect } from 'pg-idempotency';
+
+    const protection = protect(pool, { principal: (req) => req.user?.id });
+    app.use(protection);
+
+    app.post('/payments', async (req, res) => {
+      await req.idempotency.markEffect(); // the package cannot see the bank
+      res.status(201).json(await bank.charge(req.body.amount));
+    });
+
+    async function shutDown(server) {
+      await new Promise((resolve) => server.close(resolve));
+      await protection.drain(); // waits for handlers whose clients have gone
+      await pool.end();
+    }`;
+  const withSteps = `api.post('/payments', inSteps(async (req, res) => {
+      const { step, key } = req.idempotency;
+      const id = key('payment');
+      const { rows: [payment] } = await step('reserve', () => pool.query(
+        \`INSERT INTO payments (id, amount) VALUES ($1, $2)
+         ON CONFLICT (id) DO UPDATE SET id = excluded.id RETURNING charge\`,
+        [id, req.body.amount]));
+      const charge = payment.charge ?? (await bank.charge(req.body.amount, { key: id })).id;
+      await step('finish', () =>
+        pool.query('UPDATE payments SET charge = $2 WHERE id = $1', [id, charge]));
+      res.status(201).json({ charge });
+    }));`;
+  const programs = [...withUsers, appWith(withMarkedEffect), wholeOf(withSteps)];
   for (const program of programs) {
     const free = createServer().listen(0, '127.0.0.1');
     await once(free, 'listening');

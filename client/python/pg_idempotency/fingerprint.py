@@ -1,4 +1,4 @@
-"""The fingerprint, for code that calls the SQL functions itself. docs/fingerprint.md defines it."""
+"""The fingerprint, for code that calls the SQL functions itself. docs/formats.md defines it."""
 
 from pg_idempotency._fingerprint.bodies import Body
 from pg_idempotency._fingerprint.fingerprint import Request, fingerprint

@@ -24,6 +24,7 @@ from django.template import Library, engines
 from django.test import Client, override_settings
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
+from docstrings import example_of
 from flask import Flask, abort, redirect, render_template_string, request
 from flask.typing import ResponseReturnValue
 from sqlalchemy import create_engine, text
@@ -224,7 +225,7 @@ def test_another_value_gets_a_page(send: Send) -> None:
         and records() == ["A-1"]
     )
     ours = dict(forms.pages)
-    exec(manual.example("python-form-pages"))
+    exec(example_of(forms), {"forms": forms})
     page = send({"sku": "B-2", FIELD: key}).text
     forms.pages.update(ours)
     assert "<h1>Vous avez déjà envoyé ce formulaire</h1>" in page

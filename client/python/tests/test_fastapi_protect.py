@@ -4,7 +4,6 @@ import asyncio
 import types
 
 import fastapi
-import manual
 import pytest
 import services
 import sqlalchemy
@@ -191,7 +190,7 @@ def test_tenant_can_come_from_the_path(shop):
     assert [(one.status, one.is_replay) for one in responses] == [(201, 0), (201, 0), (201, 1)]
 
 
-def test_burst_with_the_example_of_the_readme(start):
+def test_burst_with_a_dependency_as_principal(start):
     """The dependency holds a connection between threads, and there are more requests than those."""
     shop = start("fastapi", engine_options={"pool_size": 2, "max_overflow": 0})
     shop.app = fastapi.FastAPI()
@@ -211,9 +210,7 @@ def test_burst_with_the_example_of_the_readme(start):
         session.execute(sqlalchemy.text(insert(new_key())))
         session.commit()
 
-    line = manual.example("fastapi-dependency")
-    names = {"app": shop.app, "engine": shop.engine, "get_current_user": get_current_user}
-    exec(line, {**names, "Depends": Depends, "protect": pg_idempotency.fastapi.protect})
+    pg_idempotency.fastapi.protect(shop.app, shop.engine, principal=Depends(get_current_user))
 
     async def burst():
         keys = [{"Idempotency-Key": new_key()} for _ in range(60)]

@@ -12,9 +12,9 @@ from typing import Any
 import flask
 import flask_restful.fields
 import flask_restx
-import manual
 import pytest
 from database import effects, insert, new_key
+from docstrings import example_of
 from flask import g, request
 from test_warnings import warnings_in
 
@@ -40,7 +40,7 @@ def start_flask(start: Method, atomic: bool) -> Any:
 
 
 def token_required(method: Method, verified: list[str] | None = None) -> Method:
-    """The README's decorator. It adds each token that it accepts to the list."""
+    """The decorator of the docstring. It adds each token that it accepts to the list."""
 
     def verify_token(request: flask.Request) -> str:
         token = request.headers.get("Token") or flask.abort(401)
@@ -50,7 +50,7 @@ def token_required(method: Method, verified: list[str] | None = None) -> Method:
 
     names = {"functools": functools, "g": g, "request": request, "idempotent": idempotent}
     names["verify_token"] = verify_token
-    exec(manual.example("flask-shared-decorator"), names)
+    exec(example_of(idempotent), names)
     return names["token_required"](method)
 
 

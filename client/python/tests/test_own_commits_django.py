@@ -97,11 +97,14 @@ def test_view_of_the_readme_charges_once(start):
     assert len(charges) == 1
 
 
-def test_function_for_rules_of_the_readme_keeps_a_secret(start):
+def test_function_for_rules_keeps_a_secret(start):
     service, key = start("django"), new_key()
     service.handle(lambda context: context.write("token"))
-    routes = names_in_readme("django-routes-function")["IDEMPOTENCY_ROUTES"]
-    with override_settings(IDEMPOTENCY_ROUTES=routes):
+
+    def rules_of(request):
+        return {"one_time_secret": True} if b"appCreate" in request.body else None
+
+    with override_settings(IDEMPOTENCY_ROUTES=rules_of):
         assert [service.post(key, b'"appCreate"').status for _ in range(2)] == [201, 409]
 
 

@@ -4,16 +4,17 @@ import json
 import types
 from unittest import mock
 
-import manual
 import pytest
 from database import effects, insert, new_key, sql, stored_keys
 from django.contrib.auth.models import AnonymousUser
 from django.db import connection
 from django.test import Client, override_settings
 from django.urls import path
+from docstrings import example_of
 from rest_framework import authentication, decorators, exceptions, parsers, views, viewsets
 from rest_framework.response import Response
 
+import pg_idempotency.django
 from pg_idempotency._base.keys import principal_id
 
 
@@ -149,9 +150,9 @@ def test_wrong_token_gets_the_response_of_the_view(route):
     assert (effects(), stored_keys()) == ([], 0)
 
 
-def test_example_of_the_readme_protects_a_token_without_a_user(monkeypatch):
+def test_example_of_the_docstring_protects_a_token_without_a_user(monkeypatch):
     names = {}
-    exec(manual.example("django-token-principal"), names)
+    exec(example_of(pg_idempotency.django), names)
     token = type("AccessToken", (), {"pk": 1, "application_id": 7})()
     monkeypatch.setattr(Token, "authenticate_credentials", lambda *_: (AnonymousUser(), token))
     key = new_key()

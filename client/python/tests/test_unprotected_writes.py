@@ -18,6 +18,7 @@ import flask
 import manual
 import pytest
 from database import effects, insert, new_key
+from docstrings import example_of
 from fastapi.responses import JSONResponse
 from rest_framework.authentication import BaseAuthentication
 from rest_framework.views import APIView
@@ -172,10 +173,10 @@ def test_rest_framework_has_a_late_user_only_if_we_did_not_run_its_authenticatio
     assert (LATE if has_own_principal else "anonymous request") in line
 
 
-def test_readme_covers_all_views_of_a_decorator_of_flask(start: Start, caplog: Any) -> None:
+def test_docstring_covers_all_views_of_a_decorator_of_flask(start: Start, caplog: Any) -> None:
     names = {"idempotent": pg_idempotency.flask.idempotent, "functools": functools, **vars(flask)}
     names["verify_token"] = lambda request: request.headers["Token"]
-    exec(manual.example("flask-shared-decorator"), names)
+    exec(example_of(pg_idempotency.flask.idempotent), names)
     service = start("flask", principal=lambda request: None, atomic=False)
     service.add_route(write, names["token_required"])
     assert (replays(service, headers=ADA), warnings_in(caplog)) == ([False, True], [])

@@ -43,9 +43,10 @@ class MissedRoutesTest < RequestTest
     assert_match(%r{\APOST /api/orders .*never met.*mount PgIdempotency.new}, log)
   end
 
-  def test_the_readme_protects_a_mounted_application
+  def test_the_documented_line_protects_a_mounted_application
     routes = ActionDispatch::Routing::RouteSet.new
-    routes.draw { instance_eval(Manual.example('rails-mount')) }
+    line = File.read('client/ruby/lib/pg_idempotency.rb')[/^#   (mount .*)/, 1]
+    routes.draw { instance_eval(line) }
     request = { app: routes, key: 'order-1',
                 env: { 'warden' => Struct.new(:user).new(Item.new(id: 7)) } }
     assert_equal([nil, 'true'],

@@ -2,7 +2,7 @@
 require_relative 'test_helper'
 
 class StepsTest < RequestTest
-  module Readme
+  module Example
     class Payment < ActiveRecord::Base
     end
 
@@ -117,24 +117,24 @@ class StepsTest < RequestTest
     Item.connection_pool.disconnect!
   end
 
-  def test_the_controller_of_the_readme_charges_once
+  def test_the_controller_of_the_example_charges_once
     key = new_key
-    responses = with_example_of_the_readme do |app|
+    responses = with_example do |app|
       env = { 'CONTENT_TYPE' => 'application/json', input: '{"amount": 5}' }
       assert_raises(IOError) { post(app: app, key: key, env: env) }
       Array.new(2) { post(app: app, key: key, env: env) }
     end
     assert_equal [201, 201], responses.map(&:status)
     assert_equal ['(5,"charge 1")'], observe('SELECT (amount, charge) FROM payments')
-    assert_equal [observe('SELECT id FROM payments').first] * 2, Readme::Provider::KEYS
+    assert_equal [observe('SELECT id FROM payments').first] * 2, Example::Provider::KEYS
   end
 
   private
 
-  def with_example_of_the_readme
+  def with_example
     OBSERVER.exec('CREATE TABLE payments (id uuid PRIMARY KEY, amount integer, charge text)')
-    Readme.module_eval(Manual.example('rails-steps'))
-    action = Readme::PaymentsController.action(:create)
+    Example.module_eval(File.read('client/examples/payments_controller.rb'))
+    action = Example::PaymentsController.action(:create)
     yield PgIdempotency.new(action, principal: ->(_env) { 42 }, atomic: true)
   end
 

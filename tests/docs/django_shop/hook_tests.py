@@ -1,4 +1,4 @@
-"""The claims of client/docs/production.md about the test cases of Django."""
+"""The claims of pg_idempotency.django about the test cases of Django."""
 
 from django.contrib.auth.models import User
 from django.db import connection

@@ -1,6 +1,6 @@
 'use strict';
 // Keeps the hash and the response of a request from PostgreSQL: keys the fingerprint, seals what
-// idempotency_close gets, and unseals replays. docs/sealing.md has the rules.
+// idempotency_close gets, and unseals replays. docs/formats.md has the rules.
 const { logError } = require('../base/log.js');
 const { labelOf } = require('../base/sealing_format.js');
 const { isOtherSecret, unreadableReply } = require('./responses.js');

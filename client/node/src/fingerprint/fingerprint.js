@@ -1,7 +1,7 @@
 'use strict';
 // The fingerprint, which tells a retry from another request with the same key. It is computed here,
 // so that bodies stay out of PostgreSQL and its log.
-// docs/fingerprint.md of pg_idempotency defines it.
+// docs/formats.md of pg_idempotency defines it.
 const { createHash } = require('node:crypto');
 const { canonicalJson } = require('./canonical.js');
 const { joinHashes, quoteLongNumbers } = require('./long_numbers.js');

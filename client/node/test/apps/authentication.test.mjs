@@ -1,4 +1,4 @@
-// The README's lines for routes that hide behind a middleware, or that authenticate inside.
+// The documented lines for routes that hide behind a middleware, or that authenticate inside.
 import 'reflect-metadata';
 import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
@@ -13,7 +13,7 @@ import validator from 'express-openapi-validator';
 import Koa from 'koa';
 import { fetchFrom, listen } from '../entries.mjs';
 import { logged, nameIn, newPath, pool, post, postTwice, protection } from '../log_support.mjs';
-import { example } from '../manual.mjs';
+import { example, exampleOfTypes } from '../manual.mjs';
 import { insert, newKey, principal } from '../support.mjs';
 
 const write = () => insert(pool, 'authenticated');
@@ -53,21 +53,17 @@ test('the log names a route of express-openapi-validator, and its resolver', asy
   assert.match((await logged(prefix)).join(), /\/orders got .*never met.*resolver/);
 });
 
-test("the README's lines protect the routes behind a middleware", async () => {
+test('the documented lines protect the routes behind a middleware', async () => {
   const prefix = newPath();
   const authenticate = (req, res, next) => {
     req.user = userOf(req);
     return req.user ? next() : res.sendStatus(401);
   };
-  const names = {
-    app: express().set('env', 'test'),
-    protection: protection(byUser),
-    handler: create,
-    options: validatorOptions(prefix),
-    ...{ authenticate, basePath, validator },
-  };
-  new Function(...Object.keys(names), example('node-hidden-routes'))(...Object.values(names));
-  const request = await listen(names.protection.idempotentRoutes(names.app));
+  const { idempotent, idempotentRoutes } = protection(byUser);
+  const app = express().set('env', 'test').use('/hooks', authenticate, idempotent(create));
+  const names = { app, idempotent, options: validatorOptions(prefix), basePath, validator };
+  new Function(...Object.keys(names), exampleOfTypes('const resolver'))(...Object.values(names));
+  const request = await listen(idempotentRoutes(app));
   for (const path of ['/hooks/paid', `${prefix}/orders`]) {
     const key = newKey();
     assert.deepEqual(await postTwice(request, path, { ...asUser, key }), ['201', '201 replay']);

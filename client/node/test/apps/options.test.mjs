@@ -1,4 +1,4 @@
-// typeOrmOptions() and mikroOrmOptions(), and the line of the README for MikroORM 6.
+// typeOrmOptions() and mikroOrmOptions(), and the line of index.d.ts for MikroORM 6.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { after, test } from 'node:test';

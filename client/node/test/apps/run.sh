@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the lines of the README for ORMs, SvelteKit, React Router, NestJS and hidden routes.
+# Tests the documented lines for ORMs, SvelteKit, React Router, NestJS and hidden routes.
 # It installs them, which make check does not. Usage: run.sh [TEST-FILE...]
 #
 # NODE_PACKAGES names other versions to install.

@@ -118,7 +118,7 @@ export class Run {
       case 'transaction':
         return this.#transaction(action, place);
       case 'outside':
-        // A read would see the rows of the open transaction. The README names that difference.
+        // A read would see the rows of the open transaction. index.d.ts names that difference.
         return this.#all(action.body, { ...place, session: this.#root, isExact: false });
       case 'parallel':
         await Promise.all(

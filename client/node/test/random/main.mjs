@@ -105,7 +105,7 @@ const checks = {
   'random handlers commit what they would without the package':
     hasPassed && totalOf('different') === 0,
   'less than a fifth of them is refused': totalOf('refused') * 4 < totalOf('same'),
-  'the manual lists each limit for sequential handlers': LIMITS.every((limit) =>
+  'index.d.ts lists each limit for sequential handlers': LIMITS.every((limit) =>
     documented.includes(limit.id),
   ),
 };

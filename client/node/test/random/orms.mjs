@@ -1,4 +1,4 @@
-// The sessions of interpreter.mjs on each ORM, which gets its pool as the README says.
+// The sessions of interpreter.mjs on each ORM, which gets its pool as index.d.ts says.
 // An ORM is loaded when it is used, because make check installs only some of them.
 import { createRequire } from 'node:module';
 import { connectKnex, connectPrisma, connectSequelize, typeOrmOptions } from 'pg-idempotency';

@@ -15,7 +15,7 @@ TAKES_SLASHES = re.compile(r"<path:|:path\}|(?<!\\)\.[*+]")
 GROUP = re.compile(rf"\((?:\?P<(\w+)>)?(?:{ESCAPE}|{CLASS}|[^()]|\([^()]*\))*\)")
 ANCHOR = re.compile(r"\A\^|(\$|\\Z)\Z")
 RESERVED = re.compile(r"[\s?#*%]")
-ID = re.compile(r"[0-9]|.{20}", re.DOTALL)  # the rule of docs/packages.md for a segment
+ID = re.compile(r"[0-9]|.{20}", re.DOTALL)  # a segment that the log shows as *
 # A catch-all route cannot tell us where a path has a token, so the log shows only words.
 BETWEEN_WORDS = re.compile(r"[-_.]")
 VERSION = re.compile(r"v[0-9]{1,2}")

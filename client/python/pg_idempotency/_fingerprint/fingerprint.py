@@ -1,4 +1,4 @@
-"""The fingerprint, which tells a retry from a new request. docs/fingerprint.md defines it."""
+"""The fingerprint, which tells a retry from a new request. docs/formats.md defines it."""
 
 import contextlib
 import dataclasses

@@ -1,4 +1,4 @@
-"""Reads the fields and files of a form from its bytes, as docs/fingerprint.md says."""
+"""Reads the fields and files of a form from its bytes, as docs/formats.md says."""
 
 import codecs
 import contextlib

@@ -1,6 +1,6 @@
 """The format of sealed rows, and the secrets that seal them. PostgreSQL never sees a secret.
 
-Every library reads the rows of every other, so the format is frozen. See docs/sealing.md.
+Every library reads the rows of every other, so the format is frozen. See docs/formats.md.
 """
 
 import dataclasses

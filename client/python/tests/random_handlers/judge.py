@@ -15,7 +15,7 @@ from sqlalchemy.util import greenlet_spawn
 from .interpreters import Run
 from .programs import INTERLEAVED, PARALLEL, STEPS, UNAWAITED
 
-# Words of the log, and the id of that refusal in the manual.
+# Words of the log, and the id of that refusal in the package's docstring.
 LIMITS = {
     "COMMIT or ROLLBACK as SQL": "python-commit-as-sql",
     "Redirect with 303": "python-redirect-after-write",
@@ -152,7 +152,7 @@ class Judge:
     def _checked_reason(self, program):
         reason = self._reason()
         if reason is None or LIMITS[reason] not in DOCUMENTED:
-            raise Difference("a refusal that the manual does not list", self.log.lines)
+            raise Difference("a refusal that the package's docstring does not list", self.log.lines)
         has_open_sessions = program.shape in (INTERLEAVED, PARALLEL, UNAWAITED)
         if reason in NEED_OPEN_SESSIONS and not has_open_sessions:
             raise Difference("a refusal for a limit that does not apply", reason)

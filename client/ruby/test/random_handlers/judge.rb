@@ -1,7 +1,7 @@
 # Runs a program without the gem and behind it, and compares the two.
 module RandomHandlers
   class Judge
-    # The words of a refusal, and its id in the manual.
+    # The words of a refusal, and its id in base/limits.rb.
     LIMITS = {
       'controls a transaction with SQL' => 'rails-commit-as-sql',
       'asks for a stricter isolation level' => 'rails-stricter-isolation',
@@ -45,7 +45,7 @@ module RandomHandlers
 
     def different(reason) = Verdict.new(:different, reason)
 
-    # The writes of other threads are outside of the key, which the README says.
+    # The writes of other threads are outside of the key, as pg_idempotency.rb says.
     def inside(rows) = rows.grep_v(/\Aelsewhere/)
 
     def without_gem(program, &after_step)

@@ -50,6 +50,16 @@ class PgIdempotency
     # on_event are evaluated in the controller:
     #
     #   idempotent principal: -> { current_user&.id }
+    #
+    # Earlier callbacks run outside of the key, and also for a replay. A replay skips later
+    # callbacks and every after_action. So if a subclass authenticates, repeat the whole call after
+    # its callback. With Rails 8's authentication, ask authenticated? before you read Current.user,
+    # which allow_unauthenticated_access leaves unset even for a signed-in user.
+    #
+    # rescue_from runs inside of any around_action above this call, so a transaction in that
+    # callback also rolls back what rescue_from writes. Once the response of rescue_from is stored,
+    # the client gets it whatever the callback does, although Rails may log the callback's status.
+    # An exception that is not a StandardError is never stored.
     def idempotent(principal:, **options)
       checked = Options.of(principal: principal, **options)
       MissedRoutes.declare(checked)
@@ -63,6 +73,12 @@ class PgIdempotency
     # Declares actions that run in steps, and so need a key. Takes the options of before_action:
     #
     #   in_steps only: :create
+    #
+    # Declare it after authentication, and give the route the rule atomic: true. Do not keep a
+    # connection in a variable, because it can change between steps. If authentication queries the
+    # database, the request holds that connection until you call
+    # ActiveRecord::Base.connection_pool.release_connection. Before Rails 7.2, a query between steps
+    # does that too.
     def in_steps(**options)
       before_action(**options) { request.idempotency&.in_steps }
     end

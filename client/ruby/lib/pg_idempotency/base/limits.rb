@@ -1,4 +1,21 @@
-# The reasons why the gem stops a handler. client/docs/limits.md lists them.
+# The reasons why the gem stops a handler.
+#
+# In one transaction, the following could leave other rows than they would without a key. So the
+# request fails and commits nothing, even if the handler rescues the error. Change the handler, or
+# keep own commits, if it:
+#
+# - Sends BEGIN, COMMIT or ROLLBACK as SQL. <!-- refusal: rails-commit-as-sql -->
+# - Runs PREPARE TRANSACTION, VACUUM, or a procedure that commits.
+# - Raises the isolation level. <!-- refusal: rails-stricter-isolation -->
+# - Responds with a 3xx other than 301, 302 or 303 after a write or a hook.
+#   <!-- refusal: rails-redirect-after-write -->
+# - Reconnects, or succeeds while a transaction is open.
+# - Goes on after an error in a pipeline or a large object.
+# - Violates a deferred constraint in a pipeline, or in a send_query whose result it does not read.
+#   <!-- refusal: rails-deferred-constraint -->
+#
+# A handler in steps must not write, add a hook or change its session before its first step, use a
+# step's name twice, or begin a step inside of a transaction, a step or another thread.
 require 'pg_idempotency/base/errors'
 
 class PgIdempotency

@@ -6,7 +6,7 @@ class PgIdempotency
   # Rules match the path that the client has sent, so the name starts from that path. Rails' routes
   # tell which of its segments are parameters, even before the request has reached the router.
   class RouteName
-    ID = /[0-9]|.{20}/m # the rule of docs/packages.md for a segment
+    ID = /[0-9]|.{20}/m # a segment that the log shows as *
     # A token can look like anything, so a page shows only short words in lower case.
     WORDS = /\A[a-z]{1,15}(?:[-_][a-z]{1,15})*(?:\.[a-z]{1,4})?\z/
 

@@ -17,11 +17,31 @@
 #                              a commit, which may be waiting for a synchronous standby
 #   max_body_values            the most names and values of JSON that the gem parses, by default
 #                              100,000; a larger body is compared byte for byte. The other limits on
-#                              a body scale with it, see client/docs/limits.md
+#                              a body scale with it, see below
 #   create_principals          with false, unknown users get a 401 and are not added to principals
 #   action                     a function that names the operation, by default its method and path
 #   on_event                   gets each Event of a keyed request: kind, action, status, error
 #                              and detail
+#
+# Each step has events of its own, with the step's name appended to the action. Without Rails there
+# is no secret_key_base, so a request with a key gets a 500 unless you set a secret.
+#
+# docs/packages.md lists the rules. replay_cookies covers the cookie jar, but not a session that the
+# request renews or drops. In a pattern, * matches one segment, as do :id, {id} and <int:id>. A
+# final ** matches the path before it and everything below. Matching ignores the query, case,
+# percent-encoding, extra slashes and a suffix such as .json. Below a path prefix, a pattern matches
+# with and without the prefix.
+#
+# The log names a route by a pattern that you can copy. Where Rails has no template for a segment,
+# that name has * if the segment has a digit or at least 20 characters, so check that a copied
+# pattern covers only the routes that you mean.
+#
+# After decompression, the default of max_body_values allows 2.1 MiB of JSON or of text in a form,
+# 10,000 fields and 100,000 escapes in a URL-encoded form, and 136 KiB for the headers of an
+# upload's parts. No value allows more than 64 MiB of JSON or text. A body beyond these limits gets
+# a 413 if it has to be parsed, as an upload or a body with ignored_fields has. Each concurrent
+# request can take memory in proportion, so choose the lowest value that your clients need. Any body
+# with a key is limited to 2 GB.
 require 'pg_idempotency/base/log'
 require 'pg_idempotency/exchange/routes'
 require 'pg_idempotency/fingerprint/body_limits'

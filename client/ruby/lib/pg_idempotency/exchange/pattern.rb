@@ -1,4 +1,4 @@
-# A pattern in the option routes, such as "POST /orders/:id". docs/packages.md has the syntax.
+# A pattern in the option routes, such as "POST /orders/:id". options.rb has the syntax.
 class PgIdempotency
   class Pattern
     FORM = %r{\A(?:(?<method>[A-Za-z-]+) +)?(?<path>/[^\s?#]*)\z}

@@ -1,4 +1,4 @@
-# The fingerprint of a request, as docs/fingerprint.md defines it.
+# The fingerprint of a request, as docs/formats.md defines it.
 require 'openssl'
 require 'pg_idempotency/fingerprint/body'
 

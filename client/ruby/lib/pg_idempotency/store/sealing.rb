@@ -1,5 +1,5 @@
 # The format of sealed rows, and the secrets that seal them. PostgreSQL never sees a secret. Every
-# library reads the rows of every other, so the format is frozen. See docs/sealing.md.
+# library reads the rows of every other, so the format is frozen. See docs/formats.md.
 require 'active_support/core_ext/object/blank'
 require 'concurrent'
 require 'json'
