@@ -10,7 +10,7 @@ above a block or a table, or directly behind code in a sentence:
 A manual page has its label in a comment above .EX, and one of the SOURCES in the first line of an
 indented block in a comment. Both lines end with "example: LABEL".
 
-The id of a refusal stands directly behind the words that describe it:
+The id of a refusal stands behind the words that describe it, in one of the REFERENCES:
 
     - It sends COMMIT as SQL.<!-- refusal: python-commit-as-sql -->
 
@@ -36,6 +36,11 @@ from typing import Iterator, NamedTuple
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ("*.md", "docs/*.md", "client/*/*.md")
 SOURCES = ("client/tools/*.1", "Dockerfile", "client/CMakeLists.txt", "client/examples/client.mjs")
+REFERENCES = (
+    "client/node/src/index.d.ts",
+    "client/python/pg_idempotency/__init__.py",
+    "client/ruby/lib/pg_idempotency/base/limits.rb",
+)
 LABEL = r"<!--\s+example:\s+(?P<label>[a-z0-9-]+)\s+-->"
 REFUSAL = r"<!--\s+refusal:\s+([a-z0-9-]+)\s+-->"
 BLOCK = rf"(?m)^(?: *{LABEL}\n+)?(?P<indent> *)```(?P<language>\S*)\n(?P<code>(?:.*\n)*?) *```$"
@@ -104,7 +109,7 @@ def rows(label: str) -> list[list[str]]:
 
 
 def refusals() -> set[str]:
-    return {name for page in pages() for name in re.findall(REFUSAL, _read(page))}
+    return {name for file in REFERENCES for name in re.findall(REFUSAL, _read(file))}
 
 
 def links(page: str | Path) -> list[str]:
