@@ -126,8 +126,6 @@ def test_each_command_of_the_page_is_in_a_test() -> None:
     tests = "".join(file.read_text() for file in files)
     used = re.findall(r'\b(?:code|example|typed)\("([^"]+)"\)', tests)
     used += re.findall(r"run_example ([\w-]+)", (ROOT / "tests/docs/packages.sh").read_text())
-    used += [setting for _, setting in manual.rows("shutdown-settings")]
-    used += failover_settings()
     commands = [
         part
         for part in PARTS
@@ -207,7 +205,7 @@ def test_limits_for_failovers_leave_a_retry_time_to_wait(shop: Shop) -> None:
     assert shop.sql("shop_app", query) == [(True, True)]
 
 
-# Migrations. The projects for Django and Rails also run their part of "Your own tests".
+# Migrations. The projects for Django and Rails also run a test of their own.
 
 
 def test_node_installs(bare_shop: Shop) -> None:
@@ -215,11 +213,11 @@ def test_node_installs(bare_shop: Shop) -> None:
     shop.write("package.json", "{}")
     options = "--prefer-offline --no-audit --install-links"
     shop.shell("shop_owner", f"npm install {options} pg {ROOT}/client/node")
-    shop.shell("shop_owner", code("node-check"))
+    shop.shell("shop_owner", manual.example("node-check"))
     assert is_usable(shop)
 
 
-def test_django_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> None:
+def test_django_installs_and_passes_a_test_of_a_retry(bare_shop: Shop) -> None:
     shop = bare_shop
     shop.shell("shop_owner", "python3 -m django startproject shop .")
     shutil.copytree(ROOT / "tests/docs/django_shop", shop.folder / "shop", dirs_exist_ok=True)
@@ -228,15 +226,14 @@ def test_django_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> Non
         "INSTALLED_APPS += ['shop']\n"
     )
     shop.write("shop/settings.py", settings + manual.example("django-settings"), "a")
-    shop.write("shop/tests.py", code("django-test"))
     shop.shell("shop_owner", "python3 manage.py makemigrations shop")
-    shop.shell("shop_owner", "python3 " + code("django-check"))
+    shop.shell("shop_owner", "python3 " + manual.example("django-migrate"))
     assert is_usable(shop)
     shop.sql(SUPERUSER, "ALTER ROLE shop_owner CREATEDB")  # for Django's test database
     assert "Ran 1 test" in shop.shell("shop_owner", "python3 manage.py test")
 
 
-def test_rails_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> None:
+def test_rails_installs_and_passes_a_test_of_a_retry(bare_shop: Shop) -> None:
     shop = bare_shop
     options = "--minimal --skip-bundle --skip-git --skip-listen"
     shop.shell("shop_owner", f"rails new . --api --database postgresql {options}")
@@ -247,14 +244,15 @@ def test_rails_installs_and_passes_the_test_of_the_page(bare_shop: Shop) -> None
         "development: {adapter: postgresql, database: shop}\n"
         "test: {adapter: postgresql, database: shop_test}\n",
     )
-    shop.shell("shop_owner", "bundle install --local; " + code("rails-check"))
+    command = "bin/rails runner 'PgIdempotency.install(ActiveRecord::Base.connection)'"
+    shop.shell("shop_owner", f"bundle install --local; {command}")
     assert is_usable(shop)
 
     shop.sql(SUPERUSER, "ALTER ROLE shop_owner CREATEDB; DROP TABLE orders")  # Rails makes its own
     shop.shell("shop_owner", "bin/rails generate resource order sku quantity:integer")
     shop.write("app/controllers/orders_controller.rb", manual.example("ruby-hello"))
-    shop.write("test/retry_test.rb", code("rails-test"))
-    setting = code("rails-fixtures") + " if Rails::VERSION::MAJOR >= 7"
+    shop.write("test/retry_test.rb", (ROOT / "tests/docs/rails_retry_test.rb").read_text())
+    setting = manual.example("rails-fixtures") + " if Rails::VERSION::MAJOR >= 7"
     shop.write("config/environments/test.rb", f"Rails.application.configure {{ {setting} }}", "a")
     tests = "bin/rails db:create db:migrate; PARALLEL_WORKERS=1 bin/rails test"
     assert re.search("1 runs, .* 0 failures, 0 errors", shop.shell("shop_owner", tests))
@@ -272,13 +270,13 @@ def alembic_shop(bare_shop: Shop) -> Shop:
 
 
 def test_alembic_installs(alembic_shop: Shop) -> None:
-    command = "python3 -m " + code("alembic-upgrade")
+    command = "python3 -m " + manual.example("alembic-upgrade")
     assert "Warning" not in alembic_shop.shell("shop_owner", command)
     assert is_usable(alembic_shop)
 
 
 def test_alembic_prints_a_script_that_installs(alembic_shop: Shop) -> None:
-    alembic_shop.shell("shop_owner", "python3 -m " + code("alembic-sql") + " >review.sql")
+    alembic_shop.shell("shop_owner", "python3 -m alembic upgrade head --sql >review.sql")
     alembic_shop.shell("shop_owner", "psql -X -v ON_ERROR_STOP=1 -f review.sql")
     assert is_usable(alembic_shop)
 
@@ -309,7 +307,7 @@ def test_job_with_sqlalchemy_needs_autocommit(shop_with_expired_key: Shop) -> No
     shop.write("job.py", job.format("", code("packages-cleanup")))
     assert "invalid transaction termination" in shop.shell("shop_cleaner", "python3 job.py", 1)
     assert keys(shop) == 1
-    shop.write("job.py", job.format(code("isolation_level='AUTOCOMMIT'"), code("packages-cleanup")))
+    shop.write("job.py", job.format("isolation_level='AUTOCOMMIT'", code("packages-cleanup")))
     shop.shell("shop_cleaner", "python3 job.py")
     assert keys(shop) == 0
 
@@ -390,9 +388,9 @@ def test_fixture_lets_a_second_run_pass(shop: Shop) -> None:
     tests = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 python3 -m pytest retry_check.py"
     shop.shell("shop_app", tests)
     assert "1 failed" in shop.shell("shop_app", tests, status=1)
-    shop.write("conftest.py", code("production-fixture"))
+    shutil.copy(shop.folder / "forget_keys.py", shop.folder / "conftest.py")
     assert "1 passed" in shop.shell("shop_app", tests)
-    shop.sql("shop_app", code("packages-forget-keys"))
+    shop.sql("shop_app", manual.example("packages-forget-keys"))
     assert keys(shop) == 0
 
 
@@ -401,13 +399,13 @@ def test_fixture_lets_a_second_run_pass(shop: Shop) -> None:
 
 def test_switch_ignores_stored_keys_until_it_is_removed(shop: Shop, start: Start) -> None:
     assert not start().post("/refunds", KEY).is_replay
-    assert not start(code("'/**':")).post("/refunds", KEY).is_replay
+    assert not start(manual.example("packages-switch-off")).post("/refunds", KEY).is_replay
     assert start().post("/refunds", KEY).is_replay
     assert ledger(shop).count("refund") == 2
 
 
 def test_steps_run_again_with_new_keys_when_switched_off(shop: Shop, start: Start) -> None:
-    service = start(code("'/**':"))
+    service = start(manual.example("packages-switch-off"))
     first, retry = (service.post("/payments", KEY) for _ in range(2))
     assert (first.status, retry.status) == (201, 201)
     assert first.body["provider_key"] != retry.body["provider_key"]
