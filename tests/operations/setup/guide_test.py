@@ -186,7 +186,7 @@ def test_each_role_works_and_no_superuser_runs_code_of_the_owner(
     shop.shell(owner, UP)
     shop.psql(owner, example("production-keep-cases"))
     shop.psql(owner, example("setup-search-path") + example("erase-a-person"))
-    shop.psql(owner, example("packages-stored-secrets") + example("packages-forget-secrets"))
+    shop.psql(owner, f'{example("packages-stored-secrets")}; {example("packages-forget-secrets")}')
     shop.psql(SUPERUSER, example("monitoring-role"))
     shop.save_password("doctor")
     assert_that_each_role_can_work(shop, service)
