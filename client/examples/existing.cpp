@@ -1,5 +1,19 @@
 // A service on cpp-httplib and plain libpq. Its handler knows nothing of keys, and AtMostOnce makes it safe to retry.
-// Before you start it: export IDEMPOTENCY_SECRET=$(openssl rand -hex 32)
+// With the database of docs/install.md, this builds the service and sends a request twice:
+//
+//     $ flags=$(pkg-config --cflags --libs idempotency cpp-httplib libpq)
+//     $ g++ -std=c++23 client/examples/existing.cpp -o existing $flags -pthread
+//     $ export IDEMPOTENCY_SECRET=$(openssl rand -hex 32)
+//     $ PGHOST=localhost PGUSER=shop_app ./existing &
+//     $ request=(-i -w '\n' -H 'User: ann' -H 'Idempotency-Key: order-1')
+//     $ curl "${request[@]}" --json '{"sku":"C-3","quantity":1}' http://127.0.0.1:8080/orders
+//     HTTP/1.1 201 Created
+//     {"sku":"C-3","quantity":1}
+//     $ curl "${request[@]}" --json '{"sku":"C-3","quantity":1}' http://127.0.0.1:8080/orders
+//     HTTP/1.1 201 Created
+//     Idempotent-Replay: true
+//     {"sku":"C-3","quantity":1}
+//     $ kill $!
 #include <idempotency/adapters/at_most_once_httplib.hpp>
 
 #include <libpq-fe.h>

@@ -17,7 +17,7 @@ import (
 const deepestJSON = 1000
 
 // canonicalJSON returns the canonical form of a document, and whether a number is long enough to
-// lose digits in it. The form is nil if the document has none, for a reason in docs/fingerprint.md.
+// lose digits in it. The form is nil if the document has none, for a reason in docs/formats.md.
 func canonicalJSON(document []byte) (canonical []byte, mayHaveRounded bool) {
 	if !utf8.Valid(document) || !json.Valid(document) {
 		return nil, false

@@ -43,6 +43,7 @@ func (db *DB[Tx]) beginForKey(
 //   - Use pg_advisory_xact_lock, because you would release a mutex or a session lock too early.
 //   - Above READ COMMITTED, each call sees the snapshot from when the key was claimed.
 //   - Other connections cannot see your rows yet, so write emails and jobs to an outbox table.
+//   - All calls share now() and temporary tables (see docs/limits.md).
 //
 // The pool's hooks run when the key is claimed, with the values of that context. Once the client
 // has gone, the request fails if no call succeeds for 30 minutes.

@@ -1,5 +1,5 @@
 // The fingerprint, which tells a retry from another request with the same key. Stored keys depend
-// on it, so it must never change. See docs/fingerprint.md.
+// on it, so it must never change. See docs/formats.md.
 
 package idempotency
 

@@ -1,4 +1,4 @@
-// Messages, webhooks and jobs in the caller's transaction, with the keys of docs/messages.md.
+// Messages, webhooks and jobs in the caller's transaction, with the keys of docs/external.md.
 
 package idempotency
 
@@ -65,7 +65,14 @@ func isPlaceholder(id string) bool {
 }
 
 // HandleOnce runs callback unless the consumer has already handled the message, and reports whether
-// callback ran. It records the message in your open transaction, and never commits or rolls back.
+// callback ran. It records the message in your open transaction, and never commits or rolls back:
+//
+//	message := idempotency.Message{
+//		Consumer: "billing", ID: id, TTL: 30 * 24 * time.Hour, Payload: payload,
+//	}
+//	ran, err := idempotency.HandleOnce(ctx, tx.QueryRowContext, message, func() error {
+//		return createInvoice(ctx, tx)
+//	})
 //
 // As queryRow, pass tx.QueryRowContext of a *sql.Tx, or tx.QueryRow of a pgx.Tx. Outside of a
 // transaction, HandleOnce fails before callback runs. Only writes in that transaction are covered.

@@ -52,7 +52,7 @@ type Options struct {
 	//
 	// Those defaults never end a statement that commits, because it may be waiting for a
 	// synchronous standby. A second after the request's deadline, the client gets a 503 and the
-	// commit continues. In at-most-once mode, a finished response leaves after 15 seconds instead.
+	// commit continues. When marking first, a finished response leaves after 15 seconds instead.
 	//
 	// An explicit DatabaseTimeout also ends commits, by closing the socket. But pgx then cancels
 	// the statement, and a cancelled commit succeeds without the synchronous standby. So if

@@ -9,7 +9,6 @@ import shlex
 import shutil
 import socket
 import subprocess
-import textwrap
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -18,7 +17,6 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import manual
 import psycopg
 import pytest
 from harness import running_cluster, wait_until
@@ -338,11 +336,6 @@ def test_request_without_a_key_is_left_alone(service: Service, database: Databas
 
 
 # The error handler of existing.cpp, on cpp-httplib.
-
-
-def test_manual_shows_the_error_handler() -> None:
-    shown = textwrap.indent(manual.example("httplib-error-handler"), "    ")
-    assert shown in (EXAMPLES / "existing.cpp").read_text()
 
 
 def test_error_handler_leaves_problems_alone(

@@ -1,4 +1,4 @@
-"""Settles an incident as client/docs/production.md says, on a stock server with row-level security.
+"""Settles an incident with settle_cases.sql, on a stock server with row-level security.
 
 CASES is the number of unknown outcomes.
 """
@@ -11,14 +11,18 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from excerpt import excerpt
 from flask_service import Response, Service
 from manual import example
 from pg_idempotency._base.installation import script
-from stock_server import Shop, stock_server
+from stock_server import ROOT, Shop, stock_server
 
 CASES = int(os.environ.get("CASES", "80"))
 REQUESTS_PER_KILL = 400  # each hanging request takes a thread and a socket
 FAULTS = "raise before", "raise after", "hang before", "hang after"
+SCRIPT = "client/examples/recipes/settle_cases.sql"
+LIST_CASES = excerpt(SCRIPT, "CREATE TEMP TABLE cases")
+SETTLE = excerpt(SCRIPT, "SELECT payments.id")
 TABLES = f"""
 CREATE TABLE public.users AS SELECT generate_series(0, {CASES}) AS id;
 CREATE TABLE public.payments (id bigint GENERATED ALWAYS AS IDENTITY, sent_key text);
@@ -54,7 +58,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
         shop.psql("shop_owner", example("production-keep-cases"))
         policies = example("row-level-security") + example("row-level-security-operator")
         shop.psql("shop_owner", example("setup-search-path") + policies)
-        shop.psql("shop_owner", TABLES + example("incident-column"))
+        shop.psql("shop_owner", TABLES + excerpt(SCRIPT, "ALTER TABLE"))
         yield shop
 
 
@@ -94,21 +98,22 @@ def test_each_client_has_paid_once(shop: Shop, service: Service) -> None:
     assert "policy" in shop.psql(
         "shop_app", "SELECT FROM idempotency.idempotency_unknown_outcomes()"
     )
-    assert shop.psql("on_call", example("incident-prolong")) == str(CASES)
+    prolong = excerpt(SCRIPT, "SELECT idempotency.idempotency_prolong_cases")
+    assert shop.psql("on_call", prolong) == str(CASES)
 
     with shop.connect("on_call") as session:
-        session.execute(example("incident-cases"))
+        session.execute(LIST_CASES)
         users = session.execute("SELECT user_id FROM cases ORDER BY created_at").fetchall()
         assert users == [(client.user,) for client in CLIENTS]
-        session.execute(example("incident-settle"))
+        session.execute(SETTLE)
         assert open_cases(shop) == 0
 
         # Two released requests fail again. Nobody has checked those cases, so they have to stay.
         assert CLIENTS[0].pay(service, "raise before").status == 500
         assert CLIENTS[2].pay(service, "raise after").status == 500
-        session.execute(example("incident-settle"))
+        session.execute(SETTLE)
         assert open_cases(shop) == 2
-    shop.psql("on_call", f'{example("incident-cases")}\n{example("incident-settle")}')
+    shop.psql("on_call", (ROOT / SCRIPT).read_text())
 
     responses = {client.key: client.pay(service) for client in CLIENTS}
     payments = shop.sql("shop_app", "SELECT sent_key, id FROM payments")

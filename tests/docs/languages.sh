@@ -132,9 +132,11 @@ export PGHOST=127.0.0.1 PGPORT=$port PGUSER=postgres PGDATABASE=postgres
 sql "$database" "SELECT idempotency_configure('key_format', 'text')" >/dev/null
 keys=(01890A5D-AC96-7B7C-8F89-37C3D0A6C001 '"order 7"' order-7)
 charge_keys() { # COMMAND...
-  local key
+  local key statement
+  # All files show the same statement.
+  statement=$(grep -ho "SELECT idempotency_key(principal.*" client/examples/languages/*.* | sort -u)
   for key in "${keys[@]}"; do
-    sql "$database" "$(tests/support/manual.py example languages-charge-key) FROM (VALUES ('$principal'::uuid, '$key')) AS request (principal, key)"
+    sql "$database" "$statement FROM (VALUES ('$principal'::uuid, '$key')) AS request (principal, key)"
   done | diff - <("$@" "${keys[@]}")
 }
 test_that 'Python: the key for a payment provider' charge_keys python3 tests/docs/languages/charge.py

@@ -23,12 +23,13 @@ from postgrest_stand_in import Response, request
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests/support"))
-import manual
+from excerpt import excerpt
 from harness import Wait
 from stock_server import SUPERUSER, Shop, stock_server
 
-RECIPE = (ROOT / "client/examples/recipes/postgrest.sql").read_text()
-INSTALL = manual.example("postgrest-install")
+FILE = "client/examples/recipes/postgrest.sql"
+RECIPE = (ROOT / FILE).read_text()
+INSTALL = excerpt(FILE, "migrations/migrate")
 # The role owner is not a superuser, as on a managed server.
 INSTALLATIONS = {
     "SQL-only": ("owner", INSTALL),
@@ -311,7 +312,7 @@ def install(owner: str, command: str) -> None:
     if "--schema" not in command:
         sql("GRANT ALL ON ALL TABLES IN SCHEMA public TO anon, authenticated")
         follow_the_hint(RECIPE)
-    for block in RECIPE, manual.example("postgrest-operation"), OPERATIONS:
+    for block in RECIPE, excerpt(FILE, "CREATE FUNCTION create_order"), OPERATIONS:
         sql(block)
 
 

@@ -23,7 +23,7 @@ from program import Program
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "tests/support"))
-import manual
+from excerpt import excerpt
 from harness import Wait
 from stock_server import Shop, stock_server
 
@@ -32,28 +32,26 @@ SIGNED_IN = {"Authorization": "Bearer secret"}
 
 
 def current_recipes():
-    """The files and the labelled SQL of each recipe, under its title. postgrest.py runs the recipe for PostgREST."""
+    """The file of each recipe, and any SQL in its comment, under its title. postgrest.py runs the recipe for PostgREST."""
     def file(name):
         return "python" if name.endswith(".py") else "js", (ROOT / "client/examples/recipes" / name).read_text()
 
-    def sql(label):
-        return "sql", manual.example(label)
+    def sql(name, start):
+        return "sql", excerpt(f"client/examples/recipes/{name}", start)
 
     return {
-        "Recipes": [sql("recipes-tables")],
         "Charge a card once": [file("charge_card.mjs")],
         "Receive webhooks": [file("webhooks.py")],
         "Consume a queue": [file("queue_consumer.py")],
         "Accept many items at once": [file("bulk_orders.py")],
-        "Keep writes while offline": [file("offline_writes.mjs"), sql("recipes-offline-ttl")],
+        "Keep writes while offline": [file("offline_writes.mjs"), sql("offline_writes.mjs", "SELECT")],
         "Give an AI agent a tool": [file("agent_tool.mjs")],
-        "Sell to AI agents": [sql("recipes-checkout-keys"), file("agent_checkout.py")],
+        "Sell to AI agents": [file("agent_checkout.py")],
         "Write an outbox": [file("outbox.mjs")],
     }
 
 
 BLOCKS = current_recipes()
-(_, SETUP), = BLOCKS.pop("Recipes")
 
 
 def start(folder, title, **environment):
@@ -426,7 +424,6 @@ def give_an_ai_agent_a_tool(folder, db):
 
 
 def sell_to_ai_agents(folder, db):
-    db.execute(BLOCKS["Sell to AI agents"][0][1])
     program = start(folder, "Sell to AI agents", PGOPTIONS="-c idempotency.wait_timeout=100ms")
     until(lambda: program.post("/", {}))
 
@@ -490,10 +487,10 @@ def write_an_outbox(folder, db):
 
 
 def install(folder):
-    """The page runs where a package puts the functions, outside of the search path."""
+    """The recipes run where a package puts the functions, outside of the search path."""
     subprocess.run(["npx", "pg-idempotency", "install"], cwd=folder, stdout=subprocess.DEVNULL, check=True)
     with psycopg.connect(autocommit=True) as db:
-        db.execute(manual.example("recipes-search-path"))
+        db.execute((ROOT / "client/examples/recipes/schema.sql").read_text())
 
 
 def main():
@@ -504,7 +501,7 @@ def main():
         folder.mkdir()
         shop = Shop(server, folder)
         shop.create_database()
-        shop.psql("shop_owner", "DROP TABLE orders")  # the page has its own
+        shop.psql("shop_owner", "DROP TABLE orders")  # schema.sql has its own
         os.environ.update(shop.environment("shop_owner"), PGDATABASE="shop")
         package = subprocess.run(["npm", "pack", "--silent", "--pack-destination", name, "./client/node"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
         modules = subprocess.check_output(["tests/support/node_modules.sh", os.environ.get("BUILD", "build")], text=True).strip()
@@ -512,7 +509,6 @@ def main():
         subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--legacy-peer-deps", "--prefix", folder, f"{name}/{package}"], check=True)
         install(folder)
         with psycopg.connect(autocommit=True) as db:
-            db.execute(SETUP)
             for title, recipe in {title: globals()[title.lower().replace(" ", "_")] for title in BLOCKS}.items():
                 try:
                     recipe(folder, db)

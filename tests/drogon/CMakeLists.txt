@@ -27,7 +27,7 @@ add_sanitized_service(service_thread thread thread_sanitizer.cpp)
 set_source_files_properties(thread_sanitizer.cpp PROPERTIES COMPILE_OPTIONS "-fno-sanitize=thread;-O2")
 
 set(root ${CMAKE_CURRENT_SOURCE_DIR}/../..)
-add_custom_command(OUTPUT protected_shop.cpp DEPENDS shop.cpp ${root}/docs/drogon.md
+add_custom_command(OUTPUT protected_shop.cpp DEPENDS shop.cpp ${root}/docs/existing.md
   COMMAND ${root}/tests/support/manual.py example drogon-shop > shop.diff
   COMMAND patch --fuzz=0 --output=protected_shop.cpp ${CMAKE_CURRENT_SOURCE_DIR}/shop.cpp shop.diff)
 add_executable(shop protected_shop.cpp)

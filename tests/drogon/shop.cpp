@@ -1,4 +1,4 @@
-// A small service on Drogon that knows nothing of keys. The build applies the diff of docs/drogon.md to it.
+// A small service on Drogon that knows nothing of keys. The build applies the diff of docs/existing.md to it.
 #include <drogon/drogon.h>
 
 #include <iostream>

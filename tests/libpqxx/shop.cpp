@@ -1,4 +1,4 @@
-// A service on libpqxx and cpp-httplib, before the diff in docs/libpqxx.md. Usage: shop CONNINFO
+// A service on libpqxx and cpp-httplib, before the diff in docs/existing.md. Usage: shop CONNINFO
 #include <httplib.h>
 
 #include <iostream>

@@ -1,5 +1,25 @@
 <?php
-// Idempotency-Key for PHP with PDO. Copy this file. docs/languages.md says how to call it.
+// Idempotency-Key for PHP 8 with PDO. Copy this file.
+//
+// The function reserves the request's key, runs your handler and stores the response in one
+// transaction, so a failed request is safe to retry. Set up the database and your service's search
+// path as docs/install.md says. Call the function only for a request with a key, because it runs
+// the handler again after a conflict or a lost connection. Pass:
+// - the user's id, the Idempotency-Key header, and a name for the operation, such as orders.create
+// - the method, the path with its query, and the raw body (docs/formats.md normalizes forms)
+// - your handler, which returns a status, headers with a Content-Type, and a body
+//
+// The handler writes through the transaction that it gets, and its status decides whether that
+// commits (docs/guarantees.md). It must neither commit nor catch a conflict (SQLSTATE 40001, 40P01
+// or 55P03). If the function fails, send a 503 for an unavailable database, and otherwise a 500.
+// $connect is called for each attempt, and may return the same connection until that is lost.
+//
+// Responses are stored in plain text, and docs/protocol.md says how to seal them. The request's
+// body goes to PostgreSQL, so set log_parameter_max_length = 0 if you log all statements. This
+// statement derives a key for a payment provider. Its key is the header, and its principal is
+// current_setting('app.principal'), unless you set that yourself:
+//
+//     SELECT idempotency_key(principal::text, idempotency_key_of_header(key)::text, 'charge')
 
 /**
  * Runs a request so that it takes effect once. It returns [status, headers, body], as

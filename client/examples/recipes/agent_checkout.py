@@ -1,7 +1,9 @@
 """Checkout sessions for agents that follow the Agentic Commerce Protocol.
 
 That protocol has other names for the errors and headers, and a key counts for one path only. So
-read_key makes a UUID of the path and the key, and rename translates the response.
+read_key makes a UUID of the path and the key, and rename translates the response. It follows
+rfcs/rfc.agentic_checkout.md at the commit c2afc863b46b6bb64fbc2be969bff25ee6eab652 of
+https://github.com/agentic-commerce-protocol/agentic-commerce-protocol.
 
 The stored responses are encrypted, so set IDEMPOTENCY_SECRET: see docs/packages.md#secret.
 """

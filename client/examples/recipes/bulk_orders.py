@@ -1,6 +1,8 @@
 """POST /orders/bulk creates many orders in one transaction. Each one has a result of its own.
 
-The error for a wrong item is stored too, so a corrected item needs a new key.
+Each item has its own key, so a retry creates only the missing items. The error for a wrong item is
+stored too, so a corrected item needs a new key.
+
 Each partner needs a row in the table principals, whose id is idempotency_key(NAME).
 """
 

@@ -1,4 +1,6 @@
-// POST /payments charges a card once.
+// POST /payments charges a card once. A rollback cannot undo a charge, so the handler commits in
+// steps, and sends the bank the same key in every retry. After a crash, the retry runs the
+// remaining steps. docs/external.md has the rules for steps, and schema.sql the tables.
 import express from 'express';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';

@@ -1,6 +1,11 @@
 // Sends the writes of a page in their order, if need be days later.
 // The page gets an event "response" for each, and can be reloaded in between.
 //
+// Each write is saved in the browser with its key, and is retried until it gets a final response.
+// So the server has to keep keys for longer than a device can be offline:
+//
+//     SELECT idempotency_configure('key_ttl', '30 days');
+//
 // After 29 days we give up on a write, because its key expires soon and a retry would run again.
 // The event then has the status null, so ask the user to check whether the write took effect.
 //

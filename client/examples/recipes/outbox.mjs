@@ -1,4 +1,6 @@
-// POST /orders creates an order and a message about it.
+// POST /orders creates an order and a message about it. Both commit together with the key, so a
+// retry cannot duplicate the message, and an error response rolls it back. relay() then sends the
+// messages from the table outbox, which is in schema.sql.
 import express from 'express';
 import pg from 'pg';
 import { idempotency } from 'pg-idempotency';

@@ -1,5 +1,32 @@
--- Adds Idempotency-Key to the functions that PostgREST offers below /rpc. Run it once, as the role
--- that has installed pg_idempotency. Read docs/recipes.md first, which says what not to grant.
+-- Adds Idempotency-Key to the functions that PostgREST offers below /rpc, but not to direct writes
+-- to tables and views. It is tested against a simulation, and has not run on PostgREST or Supabase.
+--
+-- If you have not installed pg_idempotency yet, give it a schema of its own, and schedule the
+-- cleanup (docs/operating.md). Then run this file once, as the same role:
+--
+--     migrations/migrate portable dbname=shop --schema idempotency
+--
+-- The functions below restrict users to their own keys. So that nobody can bypass them, never call
+-- idempotency_grant for a token's role, keep the schemas idempotency and keyed out of PostgREST's
+-- db-schemas, and let only trusted roles create objects in idempotency.
+--
+-- Your function passes all its arguments to keyed.claim first, and returns every result as json
+-- through keyed.store:
+--
+--     CREATE FUNCTION create_order(sku text, quantity integer) RETURNS json LANGUAGE plpgsql AS $$
+--     DECLARE
+--       result json := keyed.claim(json_build_array(sku, quantity));
+--     BEGIN
+--       IF result IS NOT NULL THEN
+--         RETURN result;
+--       END IF;
+--       INSERT INTO orders (sku, quantity) VALUES (sku, quantity)
+--       RETURNING to_json(orders) INTO result;
+--       RETURN keyed.store(result);
+--     END
+--     $$;
+--     REVOKE ALL ON FUNCTION create_order(text, integer) FROM PUBLIC;
+--     GRANT EXECUTE ON FUNCTION create_order(text, integer) TO authenticated;
 --
 -- keyed.claim and keyed.store use the keys with that role's privileges, and only for the user in
 -- the token's claim sub. Your function keeps its arguments, its role and its row-level security.

@@ -3,7 +3,7 @@
 The key comes from the stream, the consumer group and the message's id. Without the group, a second
 group would skip each message that the first one has handled.
 
-docs/messages.md explains the SQL, and says what the id is in other brokers.
+docs/external.md explains the SQL, and message.hpp says what the id is in other brokers.
 """
 
 import hashlib

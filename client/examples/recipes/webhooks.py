@@ -1,6 +1,6 @@
 """POST /webhooks/stripe handles each event once. Add the check of the provider's signature.
 
-docs/messages.md explains the SQL.
+docs/external.md explains the SQL.
 """
 
 from __future__ import annotations

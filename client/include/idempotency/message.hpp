@@ -19,8 +19,7 @@
 // WHEN SOMETHING FAILS
 //
 // After any exception, roll back. That also removes the record of the id, so the next delivery runs the callback. If
-// your callback throws and you commit anyway, PostgreSQL refuses that COMMIT with IK002. docs/messages.md says which
-// messages to deliver again, and which to dead-letter.
+// your callback throws and you commit anyway, PostgreSQL refuses that COMMIT with IK002.
 //
 //     The first delivery          A second delivery
 //     has committed               returns false, or throws DifferentPayload
@@ -29,7 +28,52 @@
 //
 // Only writes in this transaction are covered. An email that the callback has sent before a rollback is sent again.
 //
-// docs/messages.md says what the id is in Kafka, SQS, RabbitMQ and a webhook, and has the SQL for other drivers.
+// Dead-letter a message that can never succeed: after DifferentPayload, if its id is refused, or if your code finds it
+// invalid. Deliver everything else again with a growing delay, and alert on messages that keep failing. That is safe
+// even if the reply to COMMIT was lost, because a committed message is skipped. Do not decide by Error::retryable(),
+// which is false for an outage and for IK001.
+//
+// The rest of this comment also applies to Go, Java, and the SQL in docs/external.md, which you can use with libpqxx.
+//
+// THE ID
+//
+// Give each consumer group its own name, or the groups skip each other's messages. Use the id that the sender chose,
+// together with its account or tenant, as in acme/evt_1. A broker's id is second best, because a message that is
+// published twice gets two:
+// - Kafka: the original topic, partition, offset and timestamp, as in orders/3/1042/1798761600000, because offsets
+//   restart in a recreated topic. A retry topic has its own offsets, so take the values from Spring's first
+//   kafka_original-* headers if they are there. Only a sender's id survives mirroring to another cluster.
+// - SQS: MessageId, which changes when you redrive a dead letter. From SNS, use the MessageId inside the envelope.
+// - RabbitMQ: message_id, which the sender has to set. Delivery tags restart on each channel.
+// - Redis: the name of the stream, and an entry id that Redis has generated.
+//
+// The libraries refuse an empty id, and what a missing value turns into: undefined, null, None, NaN, [object Object],
+// <nil> and the nil UUID. They cannot see that in acme/null, so check the id before you join it to the account.
+//
+// Leave fields that change between deliveries, such as a counter of attempts, out of the payload. If a running consumer
+// changes its ids, redelivered messages run again, and if it adds a payload, they fail. So choose a time after your
+// deployment will have ended, and keep the old id and payload for messages that were created before it.
+//
+// FINDING A MESSAGE
+//
+// With EXECUTE on both functions, this query returns a row if billing has handled the id and still remembers it:
+//
+//     SELECT created_at FROM idempotency.idempotency_lookup(
+//       idempotency.idempotency_key('messages')::text,
+//       idempotency.idempotency_key('billing', 'acme/evt_1')::text)
+//     WHERE outcome = 'completed';
+//
+// LIMITS
+//
+// - Do not partition a key table that holds messages. Their keys are hashes, so they fall into the time ranges of
+//   future partitions, which can then not be created.
+// - In the SQL-only installation, handle fewer than 60 messages per transaction. Each takes a subtransaction, and more
+//   than 64 slow down other sessions.
+// - All messages share one principal, so many concurrent consumers create multixacts, as many guests do
+//   (docs/scaling.md). The first message adds that row to principals, and others wait for its commit. If principals is
+//   your own table, the error names the row to insert.
+// - Under row-level security, a consumer that uses the SQL sets app.principal to idempotency_key('messages') for both
+//   calls.
 #pragma once
 
 #include <chrono>

@@ -54,7 +54,7 @@ public class MoreRoutes {
     return shop.addOrder(new Shop.Order("A"));
   }
 
-  /** A consumer as in docs/messages.md. Returns the isolation level of each run of its work. */
+  /** A consumer as in docs/external.md. Returns the isolation level of each run of its work. */
   @PostMapping("/consume")
   @Transactional(rollbackFor = Exception.class, isolation = Isolation.SERIALIZABLE)
   public List<String> consume(@RequestParam String id) throws SQLException {

@@ -16,8 +16,17 @@ import manual
 import psycopg
 import pytest
 from boot_example import ORDERS, RESOURCES, SIGNED_IN, java_arguments
+from excerpt import excerpt
 from harness import running_cluster
 from java_services import ROOT, running
+
+CHANGESET = "client/java/example/liquibase.yaml"
+COMMANDS = {
+    "flyway": manual.example("java-flyway"),
+    "liquibase": excerpt(CHANGESET, "~/pg_idempotency"),
+    "migrate": "~/pg_idempotency/migrations/migrate portable"
+    " 'host=localhost dbname=shop user=shop_owner' --schema idempotency",
+}
 
 
 @pytest.fixture(autouse=True)
@@ -46,16 +55,17 @@ class Project:
         shutil.copytree(RESOURCES, self.resources, ignore=shutil.ignore_patterns("R__*"))
         for folder in "migrations", "sql":
             shutil.copytree(ROOT / folder, home / "pg_idempotency" / folder)
-        if tool != "migrate":
-            self.append("application.properties", f"java-{tool}-role")
+        if tool == "flyway":
+            self.append("application.properties", manual.example("java-flyway-role"))
         if tool == "liquibase":
-            self.append("db/changelog/db.changelog-master.yaml", "java-liquibase-changeset")
+            self.append("application.properties", excerpt(CHANGESET, "spring.liquibase.user"))
+            self.append("db/changelog/db.changelog-master.yaml", (ROOT / CHANGESET).read_text())
 
-    def append(self, resource: str, label: str) -> None:
+    def append(self, resource: str, text: str) -> None:
         path = self.resources / resource
         path.parent.mkdir(exist_ok=True)
         with path.open("a") as file:
-            file.write(manual.example(label))
+            file.write(text)
 
     def update_checkout(self, version: str) -> None:
         script = self.home / "pg_idempotency/migrations/installation.sh"
@@ -63,8 +73,8 @@ class Project:
 
     @contextlib.contextmanager
     def deployed(self) -> Iterator[int]:
-        """Runs the README's command for the tool, starts the application, and yields its port."""
-        command = ["bash", "-ec", manual.example(f"java-{self.tool}")]
+        """Runs the tool's command, starts the application, and yields its port."""
+        command = ["bash", "-ec", COMMANDS[self.tool]]
         subprocess.run(command, cwd=self.home, env={**os.environ, "HOME": self.home}, check=True)
         with running(
             self.home / "log",

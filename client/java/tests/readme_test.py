@@ -5,6 +5,7 @@ import zipfile
 
 import manual
 import pytest
+from excerpt import excerpt
 from java_services import BUILD, ROOT
 
 
@@ -19,12 +20,17 @@ def without_spaces(text: str) -> str:
         ("java-properties", "client/java/example/src/main/resources/application.properties"),
         ("java-bean", "client/java/example/src/main/java/shop/Shop.java"),
         ("java-transaction", "client/java/example/src/main/java/shop/Checkout.java"),
-        ("java-servlet", "tests/conformance/apps/java/ProtocolService.java"),
     ],
 )
 def test_example_is_in_a_tested_file(label: str, file: str) -> None:
-    source = (ROOT / file).read_text().replace("configure(options, false);", "")
-    assert without_spaces(manual.example(label)) in without_spaces(source)
+    assert without_spaces(manual.example(label)) in without_spaces((ROOT / file).read_text())
+
+
+def test_example_of_the_filter_is_in_a_tested_file() -> None:
+    comment = excerpt("client/java/src/main/java/pgidempotency/AtMostOnceFilter.java", "var keys")
+    service = (ROOT / "tests/conformance/apps/java/ProtocolService.java").read_text()
+    source = service.replace("configure(options, false);", "")
+    assert without_spaces(comment.removesuffix("}</pre>\n")) in without_spaces(source)
 
 
 def test_only_the_package_for_spring_needs_spring() -> None:

@@ -1,4 +1,4 @@
-"""Tests what docs/messages.md says, in C++, Go, Java and SQL."""
+"""Tests what docs/external.md and message.hpp say, in C++, Go, Java and SQL."""
 
 from __future__ import annotations
 
@@ -13,11 +13,17 @@ import psycopg
 import pytest
 import redis
 from consumers import MONTH, Consumer
+from excerpt import excerpt
 from harness import wait_until
 from stock_server import ROOT, Shop
 
 Database = psycopg.Connection[Any]
 UUID = "01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa"
+EXAMPLES = {
+    "cpp": manual.example("messages-cpp"),
+    "go": excerpt("client/go/message.go", "message := "),
+    "java": excerpt("client/java/src/main/java/pgidempotency/Message.java", "var message"),
+}
 SOURCES = {
     "cpp": "tests/docs/messages/consumer.cpp",
     "go": "tests/conformance/apps/go/messages/main.go",
@@ -236,7 +242,7 @@ def test_old_database_is_refused_until_it_is_updated(
 
 
 def test_support_finds_a_message(first: Consumer, database: Database) -> None:
-    lookup = manual.example("messages-lookup")
+    lookup = excerpt("client/include/idempotency/message.hpp", "SELECT created_at")
     with database.transaction(force_rollback=True):
         database.execute("CREATE ROLE support")
         database.execute("GRANT EXECUTE ON FUNCTION idempotency_lookup, idempotency_key TO support")
@@ -292,7 +298,7 @@ def test_empty_database_says_how_to_install(
 @pytest.mark.library
 def test_example_makes_one_invoice(first: Consumer, database: Database, variant: str) -> None:
     language = variant.split("_")[0]
-    shown = "".join(manual.example(f"messages-{language}").split())
+    shown = "".join(EXAMPLES[language].removesuffix("}</pre>\n").split())
     assert shown in "".join((ROOT / SOURCES[language]).read_text().split())
     assert (first.ask("example"), first.ask("example")) == ("ok", "ok")
     assert orders(database) == ["invoice"]

@@ -1,4 +1,4 @@
-"""The consumer that follows the SQL of docs/messages.md. consumers.py describes its commands."""
+"""The consumer that follows the SQL of docs/external.md. consumers.py describes its commands."""
 
 from __future__ import annotations
 

@@ -60,8 +60,9 @@ def let_pass(session: Session, duration: str) -> None:
     session.execute(f"UPDATE idempotency_keys SET {changes}")
 
 
-def example(label: str) -> str:
-    text = succeeds(run(ROOT / "tests/support/manual.py", "example", label))
+def example(start: str) -> str:
+    script = "client/examples/recipes/settle_cases.sql"
+    text = succeeds(run(ROOT / "tests/support/excerpt.py", script, start))
     return text.replace("idempotency.", "public.")
 
 
@@ -231,9 +232,9 @@ def test_the_guide_settles_cases_by_distributed_payments(
         )
 
     with session_of(distributed, "service") as operator:
-        operator.execute(example("incident-cases"))
+        operator.execute(example("CREATE TEMP TABLE cases"))
         assert {user for (user,) in operator.execute("SELECT user_id FROM cases")} == set(USERS)
-        settle = example("incident-settle")
+        settle = example("SELECT payments.id")
         assert set(operator.execute(settle)) == {(True, len(paid)), (False, len(unpaid))}
         assert set(operator.execute(settle)) == {(True, 0), (False, 0)}
     assert {outcome(session, user) for user in paid} == {"settled"}

@@ -257,8 +257,15 @@ def test_wrong_arguments_get_the_usage(arguments):
     assert (result.returncode, "[OPTIONS] URL" in result.stderr) == (2, True)
 
 
-def test_manual_shows_a_real_report(app):
-    shown = manual.example("verify-report")
+def example_of_the_manual_page():
+    page = (manual.ROOT / "client/tools/idempotency-verify.1").read_text()
+    return page.split(".nf\n")[1].split(".fi\n")[0].replace("\\&", "")
+
+
+@pytest.mark.parametrize(
+    "shown", [manual.example("verify-report"), example_of_the_manual_page()], ids=["guide", "man"]
+)
+def test_manual_shows_a_real_report(app, shown):
     command, report = re.match(
         r"\$ idempotency-verify (.*?)\n.*?\^C\n(.*)", shown, re.DOTALL
     ).groups()

@@ -1,6 +1,9 @@
 // Puts AtMostOnce around the existing handlers of a service on cpp-httplib:
 //
 //     server.Post("/orders", idempotency::protect(once, {.action = "orders.create"}, sender_of, post_order));
+//
+// If you call set_error_handler, leave each response with the type application/problem+json alone, because a client
+// needs the code in its body, such as outcome_unknown. client/examples/existing.cpp shows such a handler.
 #pragma once
 
 #include <httplib.h>

@@ -1,8 +1,50 @@
-// Idempotency-Key for a service on Drogon, with its own DbClient. Link idempotency::protocol. See docs/drogon.md.
+// Idempotency-Key for a service on Drogon, with its own DbClient. Link idempotency::protocol. See docs/existing.md.
 //
 //     idempotency::protect([](const HttpRequestPtr& request) { return idempotency::Actor::of(user_of(request)); });
 //
-// In a handler, idempotency::db(request) takes the place of app().getDbClient().
+// In a handler, idempotency::db(request) takes the place of app().getDbClient(). In CMake, the library comes from
+// find_package(idempotency 2 REQUIRED COMPONENTS protocol).
+//
+// LIMITS
+//
+// - A request with a key passes through your pre-handling advices twice, and through your filters too unless the route
+//   has DrogonMiddleware, which needs Drogon 1.9.5.
+// - Call enableCompressedRequest(true), or a retry that is compressed differently can get a 422.
+// - A file or a stream counts as a 200 if its status comes from setCustomStatusCode, so use setStatusCode for those.
+// - Drogon ignores a second Idempotency-Key header.
+// - A handler that takes a RequestStreamPtr gets a 500, because we cannot hash its body. Remove that parameter, or set
+//   keyed to false. With enableRequestStream, an empty chunked body causes the same 500 on any route.
+// - Drogon serves waiting transactions first, so requests get a 503 if your transactions occupy the pool for 30
+//   seconds. If a filter holds a transaction until the response, give it a second client.
+// - Drogon can overlook a lost connection, which shrinks its pool, and Debian's 1.9.0 can abort when it reconnects. We
+//   give up on such a connection after two seconds.
+// - We cannot close Drogon's connections. So add the TCP settings of docs/packages.md to your connection string, and
+//   after a switchover, end the sessions on the old primary.
+// - Drogon drops SQLSTATEs, so we cannot tell that an error is temporary. With own commits, a lock on the key table
+//   that outlasts statement_timeout or lock_timeout therefore loses the stored response, or leaves an open case.
+// - A write to one of the bookkeeping_tables marks the key after SET ROLE, or above READ COMMITTED.
+//
+// WHAT ONE TRANSACTION REFUSES
+//
+// With Operation::atomic, the handlers below could write other rows than they would without a key. So they get a 500
+// and commit nothing, even if they catch the error, and the log names the cause. Own commits have none of these rules.
+// A handler must not:
+// - Succeed or run another statement after a statement has failed, because Drogon has rolled back by then.
+// - Send BEGIN, COMMIT, ROLLBACK or ROLLBACK TO as SQL, raise the isolation level, or use pg_advisory_lock.
+// - Run COMMIT AND CHAIN, PREPARE TRANSACTION, VACUUM, or a procedure that commits.
+// - Roll back a transaction if it has run a statement outside of that transaction while it was open, even a read.
+// - Use SET or set_config in a transaction, and later run a statement outside of it. SET LOCAL ROLE alone is allowed.
+// - Respond with a stream or a file, or with a 3xx other than 301, 302 or 303 after it has written or added a hook.
+//
+// WHAT ELSE ONE TRANSACTION CHANGES
+//
+// - Without a SQLSTATE, a deadlock causes no 503. But an error response after a failed statement is never stored, so
+//   the client can retry.
+// - We read only the text of your statements, so we cannot check what an SQL function does.
+// - Drogon's commit callbacks run before the request commits and its deferred constraints are checked, so send emails
+//   from idempotency::on_commit.
+// - A blocking call can stall an event loop while requests hold all connections and wait for that loop. Those requests
+//   roll back after two seconds, so use coroutines or a larger pool.
 #pragma once
 
 #include "detail/drogon/version.hpp"

@@ -1,5 +1,52 @@
 // Idempotency-Key for a service on libpqxx 6.4, 7 or 8, with your own pool and any HTTP server that runs a handler in
-// one thread. Link idempotency::protocol, libpqxx and libpq. See docs/libpqxx.md.
+// one thread. Link idempotency::protocol, libpqxx and libpq. docs/existing.md has a first example.
+//
+// In CMake, call find_package(idempotency 2 REQUIRED COMPONENTS protocol) and find_package(PostgreSQL REQUIRED), and
+// link idempotency::protocol and PostgreSQL::PostgreSQL.
+//
+// CHANGING A SERVICE
+//
+// Replace each pqxx::work that a protected handler can reach with a Work, and change parameters of the type pqxx::work&
+// to pqxx::dbtransaction&. For any other use of a connection, call Database::borrow. With own commits, call
+// Database::context().mark_effect() before you queue a job or call another service. If a response shows a token only
+// once, call Database::context().mark_one_time_secret(), and its retry gets a 409.
+//
+// libpqxx_httplib.hpp serves cpp-httplib. For POCO or Crow, copy protect from client/examples/other_server.cpp. A
+// handler must not send its own response, because the response has to be stored first. Our errors bypass your handler,
+// so set CORS headers in the HTTP server.
+//
+// FAILOVERS
+//
+// libpq waits many minutes for a silent host, so add the TCP settings of docs/packages.md to your connection string. We
+// close a connection that has become read-only or does not reply (see Database::set_database_timeout), so your pool
+// must replace a connection whose is_open() is false.
+//
+// WHAT ONE TRANSACTION REFUSES
+//
+// With Operation::atomic, Database::borrow returns the request's connection, and each Work is a savepoint. The handlers
+// below could then write other rows than they would without a key. So they get a 500 and commit nothing, even if they
+// catch the error, and the log names the cause. Own commits have none of these rules. A handler must not:
+// - Use a pqxx::work, open a Work on another connection, have two transactions open, or succeed with one still open.
+// - Send BEGIN, COMMIT or ROLLBACK as SQL. With the SQL-only installation, a write that follows ROLLBACK in the same
+//   string does commit, although the request gets its 500.
+// - Run COMMIT AND CHAIN, PREPARE TRANSACTION, VACUUM, or a procedure that commits.
+// - Change the isolation level. Make it the default of the connection instead, in a second pool if necessary.
+// - Stream its response, or return a 3xx other than 301, 302 or 303 after it has written or added a hook.
+// - Open another Work after SET CONSTRAINTS, or send SET CONSTRAINTS ALL IMMEDIATE to the SQL-only installation.
+//   Declare the constraint INITIALLY DEFERRED instead.
+// - Set a savepoint outside of a Work. In libpqxx 6, a failed exec ends the Work, so what follows is outside of it.
+// - Go on after an error in a pqxx::nontransaction, or release an advisory lock after writing there.
+// - Ignore the error from preparing a statement twice (libpqxx 7 and 8).
+// - SET one of Options::local_settings in a Work, write later, and then RESET that setting.
+//
+// WHAT ONE TRANSACTION CANNOT SEE
+//
+// libpqxx shows us neither your SQL nor your other connections, so check your handler for these cases:
+// - A write on another thread's connection can happen twice.
+// - SET LOCAL ends with its Work only for Options::local_settings. Other settings, and cursors, last until the request
+//   ends. A plain SET of a listed setting acts like SET LOCAL, except in a pqxx::nontransaction.
+// - A pqxx::nontransaction runs in the request's transaction, so its SET LOCAL and its deferred checks extend to a
+//   later commit. We notice that it releases an advisory lock only in a plain SELECT of pg_advisory_unlock.
 #pragma once
 
 #include <concepts>
@@ -123,11 +170,12 @@ struct Options {
 ///   the key over, Work::commit throws pqxx::sql_error with IK008.
 /// - If you send COMMIT as SQL in such a Work, the mark comes after the write, and the log warns you. A crash in
 ///   between lets a retry repeat the write, so call Context::mark_effect first.
+/// - A write outside of a Work marks the key even if it goes to one of the bookkeeping_tables.
 /// - We see only the handler's thread. For another thread, call borrow() in the handler and pass the connection on.
 /// - A mark that is not part of a commit uses one further connection per Database, which is opened with the parameters
 ///   of your connections. Its login role needs USAGE on the schema of our functions.
 ///
-/// **Costs**, besides the round trips in docs/benchmarks/README.md:
+/// **Costs**, besides the round trips in docs/benchmarks.md:
 /// - A Work that changes one of Options::local_settings or holds an advisory lock adds one round trip. A successful
 ///   request that has used a pqxx::nontransaction adds one, or up to three if the nontransaction has changed the role.
 /// - A libpq before version 14 has no pipelines, so a new key takes 9 round trips instead of 4.

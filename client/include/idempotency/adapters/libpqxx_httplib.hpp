@@ -1,6 +1,8 @@
 // Protects the existing handlers of a service on cpp-httplib and libpqxx:
 //
 //     server.Post("/orders", routes.protect(operation, handler));
+//
+// Only the server's set_payload_max_length limits the size of a body, so set it.
 #pragma once
 
 #include <httplib.h>

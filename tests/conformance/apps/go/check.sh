@@ -13,11 +13,18 @@ go_test() { go -C "$1" test -race -vet=off -count=1 "${@:2}"; } # FOLDER ARGUMEN
 
 # The README's checkout is in the home folder. So the test has its own home, but keeps Go's caches.
 checkout=$work/home/pg_idempotency shop=$work/home/shop
-as_app='host=localhost dbname=shop user=shop_app'
+as_app='host=localhost dbname=shop user=shop_app' as_owner='host=localhost dbname=shop user=shop_owner'
+
+commands_of() { # LABEL, or migrate for an installation without goose
+  case $1 in
+    migrate) echo "\$HOME/pg_idempotency/migrations/migrate portable '$as_owner' --schema idempotency" ;;
+    *) tests/support/manual.py example "$1" ;;
+  esac
+}
 
 run_example() { # LABEL [SED-SCRIPT]
   local commands name settings=()
-  commands=$(tests/support/manual.py example "$1" | sed "${2:-}") || return 1
+  commands=$(commands_of "$1" | sed "${2:-}") || return 1
   for name in GOENV GOCACHE GOMODCACHE GOPATH; do settings+=("$name=$(go env "$name")"); done
   env --chdir "$shop" "${settings[@]}" HOME="$work/home" bash -e -c "$commands"
 }
@@ -67,11 +74,11 @@ test_migration() { # LABEL
 test_installation() {
   install_goose "$work/bin"
   test_that "the README's installation of the module" build_the_example
-  test_migration go-migrate
+  test_migration migrate
   stop_service "$server"
 
   test_migration goose-migration
-  test_that 'goose goes down' goose -dir "$shop/db" postgres 'host=localhost dbname=shop user=shop_owner' down-to 0
+  test_that 'goose goes down' goose -dir "$shop/db" postgres "$as_owner" down-to 0
   test_that 'going down keeps the key' gets_order first 1
   test_that 'the migration needs its annotations' ends_with 1 42601 run_example goose-migration /Statement/d
   stop_service "$server"
@@ -79,9 +86,9 @@ test_installation() {
   test_that 'the vendored module needs no checkout' vendored_module_needs_no_checkout
 }
 
-is_in_a_program() { # LABEL: the tests have these lines of the README, so they are compiled and run
+is_in_a_program() { # COMMAND...: the tests have the lines that it prints, so they are compiled and run
   local shown programs
-  shown=$(tests/support/manual.py example "$1" | tr -d '[:space:]')
+  shown=$("$@" | tr -d '[:space:]')
   programs=$(cat "$module"/{hello,behaviour}/*.go | tr -d '[:space:]')
   [ -n "$shown" ] && [[ $programs == *"$shown"* ]]
 }
@@ -91,7 +98,7 @@ test_behaviour() { # [ARGUMENT-OF-GO-TEST...]
 }
 
 test_package() {
-  local label
+  local label start
   test_that 'gofmt' finds_nothing gofmt -l client/go "$module"
   test_that 'the module requires nothing' test "$(go -C client/go list -m all | wc -l)" = 1
   test_that 'go vet' go -C "$module" vet -race . ./hello pg-idempotency/idempotency
@@ -101,8 +108,12 @@ test_package() {
   test_that 'the fingerprints of random documents' tests/faults/fuzz/differential.py -- \
     go -C client/go test -race -vet=off -count=1 .
 
-  for label in new pgxpool net-http chi echo gin wrap-server options sql atomic in-tx pgx sqlc gorm serializable; do
-    test_that "the README's lines go-$label" is_in_a_program "go-$label"
+  for label in new net-http sql atomic in-tx; do
+    test_that "the README's lines go-$label" is_in_a_program tests/support/manual.py example "go-$label"
+  done
+  for start in router.Use 'api.Use(func(next' 'api.Use(func(c' options.Routes 'db := idempotency.'{Pgx,SQL} \
+    queries.WithTx 'session :=' 'config, err'; do
+    test_that "the lines of doc.go from $start" is_in_a_program tests/support/excerpt.py client/go/doc.go "$start"
   done
   test_that 'the tests with frameworks and a database' test_behaviour
 }

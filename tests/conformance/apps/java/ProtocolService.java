@@ -46,7 +46,7 @@ public class ProtocolService extends HttpServlet {
     return connections;
   }
 
-  /** One filter is that of the README. The other has the routes of the conformance program. */
+  /** One filter is that of its Javadoc. The other has the routes of the conformance program. */
   private static void protect(ServletContext context) {
     var keys =
         new HikariDataSource() {

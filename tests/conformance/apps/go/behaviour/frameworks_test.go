@@ -1,4 +1,4 @@
-// chi, Echo and Gin, each wired as in the README.
+// chi, Echo and Gin, each wired as in the package's comment.
 
 package behaviour
 

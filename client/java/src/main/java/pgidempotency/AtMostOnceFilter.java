@@ -24,13 +24,33 @@ import pgidempotency.internal.Framework.NameSource;
  * retries get a 409 {@code outcome_unknown}, even if nothing was written. In Spring Boot, a handler
  * with {@code @IdempotentTransaction} avoids that, because its mark commits with its rows.
  *
- * <p>Spring Boot registers the filter by itself. Elsewhere, put it after authentication:
+ * <p>Spring Boot registers the filter by itself. In plain Tomcat or Jetty, put it after
+ * authentication and compression, but before any filter that reads the body or commits a
+ * transaction. It needs a small pool of its own, because handlers can exhaust yours. This example
+ * copies your {@code pool} (HikariCP 6 or later):
  *
  * <pre>{@code
- * var registration = context.addFilter("idempotency", new AtMostOnceFilter(keys, new Options()));
+ * var keys =
+ *     new HikariDataSource() {
+ *       @Override
+ *       public Credentials getCredentials() {
+ *         return pool.getCredentials();
+ *       }
+ *     };
+ * pool.copyStateTo(keys);
+ * keys.setPoolName("idempotency");
+ * keys.setMaximumPoolSize(2);
+ * keys.setConnectionTimeout(2000);
+ * keys.setValidationTimeout(1000);
+ * var options = new Options().exclude(request -> request.getRequestURI().startsWith("/hooks/"));
+ * var registration = context.addFilter("idempotency", new AtMostOnceFilter(keys, options));
  * registration.setAsyncSupported(true);
  * registration.addMappingForUrlPatterns(null, true, "/*");
  * }</pre>
+ *
+ * <p>Evict the connections of your own pool after SQLSTATE 25006, or a switchover leaves them
+ * read-only. Call the container's {@code stop()} in a shutdown hook, so that {@link #close} can
+ * wait for running handlers.
  *
  * <p>Map public routes too, so that the log can report those that receive keys without a user. For
  * messages, webhooks and jobs, use {@link Message}.
@@ -57,6 +77,10 @@ import pgidempotency.internal.Framework.NameSource;
  * key. That minute does not apply to statements that commit, which may be waiting for a synchronous
  * standby. So set a timeout in the JDBC URL that your slowest query can meet. That timeout covers
  * only reading, so sending more than the socket's buffer holds can block until TCP gives up.
+ *
+ * <p>If a failover loses the key's mark, the client gets a 409 instead of a false success, or a 500
+ * after {@code sendRedirect()} or {@code sendError()}. That comes too late for an asynchronous
+ * response.
  */
 public final class AtMostOnceFilter implements Filter, AutoCloseable {
   private static final Set<String> SAFE_METHODS = Set.of("GET", "HEAD", "OPTIONS", "TRACE");

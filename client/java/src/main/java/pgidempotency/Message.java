@@ -15,6 +15,15 @@ import java.util.regex.Pattern;
 /**
  * One delivery of a message, a webhook or a job. {@link #handleOnce} records its id in the same
  * transaction as your rows, so that a second delivery writes nothing. It needs only JDBC.
+ *
+ * <pre>{@code
+ * var message = new Message("billing", id, Duration.ofDays(30), payload);
+ * message.handleOnce(connection, () -> createInvoice(connection));
+ * }</pre>
+ *
+ * <p>In Spring, put that into a method with {@code @Transactional(rollbackFor = Exception.class)},
+ * so that a checked exception rolls back too. Messages need no secret, so a web application that
+ * uses nothing else can set {@code idempotency.enabled=false}.
  */
 public final class Message {
   // What a missing value turns into, bare or in the quotes of JSON.

@@ -15,7 +15,7 @@ import pgidempotency.SealingSecret.Row;
 
 /**
  * Keeps the hash and the response of one request from PostgreSQL: keys the fingerprint, seals what
- * idempotency_close gets, and unseals replays. docs/sealing.md has the rules.
+ * idempotency_close gets, and unseals replays. docs/formats.md has the rules.
  */
 final class Sealing {
   // A key's row and the row behind its redirect can have different secrets.

@@ -16,12 +16,21 @@ import org.springframework.transaction.annotation.Transactional;
  * same request, and a corrected request runs. That needs plain JDBC or Hibernate, because with
  * other libraries we cannot tell when they have written, so every commit marks.
  *
+ * <p>We see no write if the method writes only to a foreign table, in another transaction, or in an
+ * after-commit callback. Such a method runs again after a crash, and for a changed request after a
+ * page or redirect. We also make a transaction without a write read-only, so a write in a hook that
+ * comes after ours, such as that of a {@code DataSource} proxy, fails. With plain JDBC and a
+ * synchronization after ours, every commit marks.
+ *
  * <p>The response is stored after the commit. So retries get a 409 {@code outcome_unknown} after a
  * later 5xx or crash, such as that of an after-commit callback, or if the reply to a successful
- * {@code COMMIT} is lost. A crash inside the method blocks the key for {@code takeover_after}.
+ * {@code COMMIT} is lost. Spring skips after-commit callbacks in that last case, so use an outbox
+ * table. A crash inside the method blocks the key for {@code takeover_after}, and a retry after
+ * that time makes a request fail that is still running.
  *
  * <p>Services join the transaction as usual. A retry after a failure repeats whatever has happened
- * outside of it, such as an email, an aspect's write or a write with {@code REQUIRES_NEW}.
+ * outside of it, such as an email, a write with {@code REQUIRES_NEW}, or the write of an
+ * interceptor, an aspect or an exception handler.
  *
  * <p>For an isolation level or a timeout, add {@link Transactional} to the same method. The
  * application does not start if the method is asynchronous or read-only, names a propagation or a
@@ -41,8 +50,8 @@ import org.springframework.transaction.annotation.Transactional;
  *
  * <p>The annotation needs the primary {@code DataSource} and its transaction manager. If that
  * transaction cannot reach the key, as under another role or in a tenant's database, the key is
- * marked just before the commit, so a failed commit can leave an unknown outcome too. A request
- * runs in at-most-once mode if it is forwarded, or if an earlier filter has begun a transaction.
+ * marked just before the commit, so a failed commit can leave an unknown outcome too. The key is
+ * marked first if the request is forwarded, or if an earlier filter has begun a transaction.
  */
 @Documented
 @Target(ElementType.METHOD)
