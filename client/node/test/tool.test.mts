@@ -7,7 +7,6 @@ import { McpServer } from '@modelcontextprotocol/sdk/server/mcp.js';
 import pg from 'pg';
 import { current, idempotency, protect, type Idempotency, type Rules } from 'pg-idempotency';
 import { z } from 'zod';
-import { example } from './manual.mjs';
 import { effects, insert, newKey, principal, sqlRow } from './support.mjs';
 
 const original = new pg.Pool({ max: 3 });
@@ -229,9 +228,15 @@ test('protect(), current() and the rules for own commits have types', async (t) 
   assert.equal(await response.text(), 'true');
 });
 
-test('the tool of the manual runs once', async () => {
+test('a tool that writes through the pool runs once', async () => {
   const call = await connect({
-    program: example('node-tool').replace('INTO orders', 'INTO ordered'),
+    program: `
+      const registerTool = idempotentTool(server);
+      const inputSchema = { sku: z.string(), quantity: z.number() };
+      registerTool('create_order', { inputSchema }, async ({ sku, quantity }) => {
+        await pool.query('INSERT INTO ordered VALUES ($1, $2)', [sku, quantity]);
+        return { content: [{ type: 'text', text: JSON.stringify({ sku, quantity }) }] };
+      });`,
   });
   await sqlRow('CREATE TABLE IF NOT EXISTS ordered (sku text, quantity integer)');
   const [run, sku] = [newKey(), newKey()];
