@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Pastes pages of the manual into a new stock server each, as reader.sh describes, and runs their programs. Prints a line per example.
-# Other suites run the programs of messages.md, packages.md, production.md, recipes.md, languages.md and the packages' READMEs.
+# Other suites run the programs of external.md, packages.md, production.md and the packages' READMEs.
 #
 #   examples.sh PAGE...
 #   examples.sh --except PAGE...
@@ -15,7 +15,7 @@ export CMAKE_PREFIX_PATH=${PKG_CONFIG_PATH%/lib*} # in place of /usr/local
 export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1 npm_config_audit=false npm_config_prefer_offline=true
 pages=("$@")
 if [ "$1" = --except ]; then
-  others=("${@:2}" docs/{CHANGELOG,messages,packages,production,recipes}.md client/docs/production.md migrations/README.md)
+  others=("${@:2}" docs/{CHANGELOG,external,packages,production}.md client/docs/production.md migrations/README.md)
   mapfile -t pages < <(find README.md docs client/docs migrations -name '*.md' | grep -vxFf <(printf '%s\n' "${others[@]}") | sort)
 fi
 parts=$work/parts
@@ -81,6 +81,11 @@ hello_py() {
     paste_console "$work/requests" &&
     stop_service "$service" && is 1 shop 'SELECT count(*) FROM orders'
 }
+existing_cpp() (
+  tests/support/excerpt.py client/examples/existing.cpp '$ flags' >"$work/requests" &&
+    cd "$checkout" && unset IDEMPOTENCY_SECRET && paste_console "$work/requests" &&
+    is 'C-3|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1'
+)
 is_in_existing_cpp() { # LABEL
   [[ $(<client/examples/existing.cpp) == *"$(example "$1" | sed 's/^/    /')"* ]]
 }
@@ -95,9 +100,11 @@ SQL
 check_results() { # PAGE
   if [ "$1" = docs/stage.md ]; then
     test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
+    test_that 'the program made one order' is 'B-2|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
+  elif [ "$1" = docs/existing.md ] && [ "$installation" = extension ]; then
     test_that 'the page shows a part of existing.cpp' is_in_existing_cpp at-most-once
+    test_that 'existing.cpp: the commands in its comment make one order' existing_cpp
     test_that 'the tutorial of at_most_once.hpp runs' at_most_once_tutorial
-    test_that 'the programs in C++ made one order each' is $'B-2|1\nC-3|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
   elif [ "$1" = docs/getting-started.md ]; then
     test_that "$1: its requests made one order" is 1 shop 'SELECT count(*) FROM orders WHERE quantity = 2'
     test_that "$1: a random UUID is a key afterwards" \
