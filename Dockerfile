@@ -7,7 +7,6 @@
 #   On an existing volume, setup prints how to load pg_cron.
 # - A script in /docker-entrypoint-initdb.d can create the service's login, and then run:
 #
-#     example: container-init
 #     pg_idempotency setup "dbname=$POSTGRES_DB user=$POSTGRES_USER" --service shop_app
 ARG PG_MAJOR=17
 FROM postgres:$PG_MAJOR-trixie AS production

@@ -53,7 +53,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Install what docs/operating.md names
+      - name: Install what docs/install.md names
         run: |
           brew install postgresql@17 openssl@3
           echo "$(brew --prefix postgresql@17)/bin" >>"$GITHUB_PATH"

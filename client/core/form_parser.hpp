@@ -1,4 +1,4 @@
-// Takes URL-encoded forms and uploads apart (docs/fingerprint.md).
+// Takes URL-encoded forms and uploads apart (docs/formats.md).
 #pragma once
 
 #include <optional>

@@ -1,5 +1,5 @@
 // The fingerprint of a whole HTTP request: with its query, its form or upload, and ignored fields
-// (docs/fingerprint.md).
+// (docs/formats.md).
 #pragma once
 
 #include <cstdint>

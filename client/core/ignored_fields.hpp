@@ -1,4 +1,4 @@
-// The fields of a request that do not count in its fingerprint, named by JSON Pointers (docs/fingerprint.md).
+// The fields of a request that do not count in its fingerprint, named by JSON Pointers (docs/formats.md).
 #pragma once
 
 #include <string>

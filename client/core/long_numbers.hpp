@@ -1,5 +1,5 @@
 // Keeps the digits that canonical JSON rounds away, so that 1790000000000000001 and 1790000000000000002 have different
-// fingerprints. docs/fingerprint.md has the format.
+// fingerprints. docs/formats.md has the format.
 #pragma once
 
 #include <optional>

@@ -14,24 +14,19 @@
 // success. The outcome is done, refused (let the user correct the input), signed_out, or unknown.
 // After unknown, let the user check what has happened, and then call writes.forget(name).
 //
-//     example: browser-client
 //     import { Writes } from './client.mjs';
-//
 //     // Runs before each attempt. Your login stores the user and the token.
 //     const writes = new Writes(() => {
 //       const login = JSON.parse(localStorage.getItem('login'));
 //       if (!login) return null;
 //       return { user: login.id, headers: { Authorization: `Bearer ${login.token}` } };
 //     });
-//
 //     function show({ name, outcome }) {
 //       document.querySelector('output').textContent = `${name}: ${outcome}`;
 //     }
-//
 //     document.querySelector('#order').onclick = async () => {
 //       show(await writes.send('order cart 7', '/orders', { sku: 'A-1', quantity: 2 }));
 //     };
-//
 //     // Call this when the page has loaded, and after each login.
 //     writes.resume().then((results) => results.forEach(show));
 

@@ -1,4 +1,7 @@
 // An application with its own libpq connection and its own transactions. Run it twice: the second run gets the response of the first.
+// It needs our schema in its role's search path (docs/install.md#search-path), and a row for its user:
+//
+//     INSERT INTO idempotency.principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa');
 #include <idempotency/keyed_request.hpp>
 #include <libpq-fe.h>
 

@@ -30,7 +30,7 @@ std::optional<std::string> advice_for(const http::Response& refusal, bool marks_
     if (problem.value("code", "") == "unknown_principal") {
         return "a request got a 401, because its user has no row in the table " + principals +
                ". To add such users, set the option create_principals to true. If your users are in another"
-               " table principals, first see docs/operating.md#existing-tables.";
+               " table principals, first see man pg_idempotency, section CHOOSING THE SCHEMA.";
     }
     const bool has_wrong_format = problem.value(json::json_pointer("/errors/0/code"), "") == "invalid_format";
     const bool accepts_text = problem.value("detail", "").ends_with("visible characters.");

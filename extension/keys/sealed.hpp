@@ -1,4 +1,4 @@
-// Recognizes what a library has sealed with a secret that the server never sees. docs/sealing.md has the format.
+// Recognizes what a library has sealed with a secret that the server never sees. docs/formats.md has the format.
 #pragma once
 
 #include <string_view>

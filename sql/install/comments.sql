@@ -129,7 +129,7 @@ COMMENT ON PROCEDURE @extschema@.idempotency_cleanup(integer) IS
 COMMENT ON FUNCTION @extschema@.idempotency_schedule_cleanup() IS
 'Schedules the cleanup with pg_cron, every `idempotency.cleanup_interval`, and returns the '
 'job''s id. `cron.unschedule(''idempotency_cleanup'')` removes the job. '
-'Example: see docs/production.md.';
+'Example: see client/tools/pg_idempotency.1.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
 'Reports the table''s size, and in `keys` PostgreSQL''s estimate of its rows. `expired` is counted '

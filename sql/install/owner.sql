@@ -1,5 +1,5 @@
--- The owner of our tables. The cleanup, the mark, the reports and the foreign key act as that role,
--- and so does each trigger that they fire. So it is never a superuser.
+-- The role that owns our tables. The cleanup, the mark, the reports and the foreign key act as that
+-- role, and so does each trigger that they fire. So it is never a superuser.
 
 CREATE FUNCTION @extschema@.idempotency_install_role()
 RETURNS void

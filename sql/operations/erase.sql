@@ -332,6 +332,10 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_erase(text, text[], boolean, text[]) IS
 'Deletes a user''s stored responses, both in `tenants` and without a tenant, so their retries '
-'run again. For a guest, pass the `keys` that it sent. Returns a row per tenant. Requests that '
-'may be running are counted in `kept`, so erase them later. '
+'run again. For a guest, pass its id, `guest` and the `keys` that it sent. Returns a row per '
+'tenant. Requests that may be running are counted in `kept`, so erase them later: those in steps '
+'for `takeover_after`, and those with own commits for a day more. Responses under other tenants '
+'or guest keys stay until they expire, and so do other users'' responses that mention the person. '
+'The row in `principals` has the id or its hash, so delete it once `kept` is 0, after checking '
+'what that cascades to. Under row-level security, a service needs BYPASSRLS for this function. '
 'Example: SELECT erased, kept FROM idempotency_erase(''4711'', ARRAY[''acme'']);';

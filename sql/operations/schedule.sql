@@ -52,7 +52,7 @@ BEGIN
       DETAIL = 'The scheduled cleanup is a job of pg_cron. '
         'CALL idempotency_cleanup() works without it. '
         'The job logs in like a client, so give its role a password, and put that into the '
-        '.pgpass of the server''s system user: see docs/operating.md#by-hand. '
+        '.pgpass of the server''s system user: see man pg_idempotency, section BY HAND. '
         'After you have scheduled a job, confirm its first run in cron.job_run_details.',
       HINT = CASE
         -- Whoever controls our schema decides what the job runs, so it must not be a superuser's.

@@ -214,7 +214,7 @@ END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release_case(uuid, uuid, timestamptz) IS
 'Calls `idempotency_release` if the key is still the open case with this `created_at`, and returns '
-'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
+'whether it did. So it is safe to repeat. Example: see docs/existing.md.';
 
 CREATE FUNCTION @extschema@.idempotency_resolve_case(
   principal_id uuid, key uuid, created_at timestamptz, status integer, body jsonb DEFAULT NULL,
@@ -232,7 +232,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_resolve_case(
   uuid, uuid, timestamptz, integer, jsonb, jsonb, uuid) IS
 'Calls `idempotency_resolve` if the key is still the open case with this `created_at`, and returns '
-'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
+'whether it did. So it is safe to repeat. Example: see docs/existing.md.';
 
 CREATE FUNCTION @extschema@.idempotency_reopen_case(
   principal_id uuid, key uuid, created_at timestamptz)
@@ -283,4 +283,4 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_reopen_case(uuid, uuid, timestamptz) IS
 'Takes back a wrong resolve, so that you can settle the case again. Returns false for a key that '
-'no operator has resolved. Example: see client/docs/production.md.';
+'no operator has resolved. Example: see docs/existing.md.';

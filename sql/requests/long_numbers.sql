@@ -1,6 +1,6 @@
 -- Compares fingerprints. That of a body with long numbers is the first half of the hash in which
 -- they are rounded, a marker, and the end of a hash that has all their digits. Before format 6 such
--- a request stored the rounded hash, so we accept that hash too. docs/fingerprint.md has the
+-- a request stored the rounded hash, so we accept that hash too. docs/formats.md has the
 -- format, and client/core/long_numbers.cpp has this function for C++.
 
 CREATE FUNCTION @extschema@.idempotency_is_same_request(stored bytea, given bytea)

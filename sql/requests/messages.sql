@@ -1,5 +1,5 @@
 -- What handle_once in C++, Go and Java calls before and after its callback: the two statements of
--- docs/messages.md, under the principal of messages, which the first message adds.
+-- docs/formats.md, under the principal of messages, which the first message adds.
 --
 -- None of these functions sets search_path, because the application's triggers on our tables may
 -- need the caller's. So the names of functions are qualified.
@@ -118,7 +118,8 @@ BEGIN
     RAISE foreign_key_violation USING
       MESSAGE = pg_catalog.format('messages need a row with the id %s in principals', principal),
       DETAIL = 'It could not be added, because that table belongs to the application.',
-      HINT = 'Insert it once, with the values that your table requires. See docs/messages.md.';
+      HINT = 'Insert it once, with the values that your table requires. '
+        'See docs/external.md#messages.';
   END IF;
   PERFORM pg_catalog.set_config('lock_timeout', lock_timeout, true);
   RETURN principal;

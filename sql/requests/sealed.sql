@@ -1,4 +1,4 @@
--- Recognizes what a library has sealed with a secret that the server never sees. docs/sealing.md
+-- Recognizes what a library has sealed with a secret that the server never sees. docs/formats.md
 -- has the format, and extension/keys/sealed.hpp has these two functions for C++.
 
 CREATE FUNCTION @extschema@.idempotency_has_marker(bytes bytea)

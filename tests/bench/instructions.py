@@ -225,7 +225,7 @@ def with_an_inbox(connection: Connection, request: Request) -> None:
 
 
 def by_the_two_calls(connection: Connection, request: Request) -> None:
-    """A message as in docs/messages.md."""
+    """A message as in docs/external.md#messages."""
     ids = "idempotency_key('messages'), idempotency_key('billing', %s)"
     begin = f"SELECT outcome FROM idempotency_begin({ids}, 'billing', %s, '30 days')"
     complete = f"SELECT idempotency_complete({ids}, 204)"

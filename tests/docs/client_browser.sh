@@ -9,5 +9,5 @@ sql shop 'CREATE TABLE orders (customer text, sku text, quantity integer)'
 npm install --silent --no-audit --no-fund --install-links --prefix "$work" \
   puppeteer-core express pg ./client/node
 cp tests/docs/client_browser.mjs tests/support/browser.mjs client/examples/client.mjs "$work"
-tests/support/manual.py example browser-client >"$work/page.mjs"
+tests/support/excerpt.py client/examples/client.mjs 'import { Writes' >"$work/page.mjs"
 PGDATABASE=shop node "$work/client_browser.mjs" || failed=1

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Pastes pages of the manual into a new stock server each, as reader.sh describes, and runs their programs. Prints a line per example.
-# Other suites run the programs of external.md, packages.md, production.md and the packages' READMEs.
+# Other suites run the programs of external.md, packages.md and the packages' READMEs.
 #
 #   examples.sh PAGE...
 #   examples.sh --except PAGE...
@@ -15,8 +15,8 @@ export CMAKE_PREFIX_PATH=${PKG_CONFIG_PATH%/lib*} # in place of /usr/local
 export PATH=$build:$PATH PYTHONDONTWRITEBYTECODE=1 npm_config_audit=false npm_config_prefer_offline=true
 pages=("$@")
 if [ "$1" = --except ]; then
-  others=("${@:2}" docs/{CHANGELOG,external,packages,production}.md client/docs/production.md migrations/README.md)
-  mapfile -t pages < <(find README.md docs client/docs migrations -name '*.md' | grep -vxFf <(printf '%s\n' "${others[@]}") | sort)
+  others=("${@:2}" docs/{CHANGELOG,external,packages}.md)
+  mapfile -t pages < <(find README.md docs -name '*.md' | grep -vxFf <(printf '%s\n' "${others[@]}") | sort)
 fi
 parts=$work/parts
 for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$page"; done
@@ -25,18 +25,12 @@ for page in "${pages[@]}"; do tests/support/manual.py split "$page" "$parts/$pag
 load_pg_cron() { sudo pg_conftool set shared_preload_libraries pg_cron && sudo service postgresql restart; }
 read_page() { # PAGE extension|sql-only
   local first_role=shop_app
-  [ "$1" != docs/stage.md ] || local -x IDEMPOTENCY_SECRET='' # the page makes its own
+  [[ $1 != docs/@(operating|scaling).md ]] || first_role='the installing role'
   start_afresh
-  [ "$1" = docs/setup.md ] || create_database
+  [ "$1" = docs/install.md ] || create_database
   case "$1 $2" in
-    docs/setup.md* | README.md*) load_pg_cron ;;
+    docs/install.md* | README.md*) load_pg_cron ;;
     docs/upgrading.md*) load_pg_cron && earlier_commands setup-extension setup-cron ;;
-    docs/getting-started.md*) # it continues the README, whose setup would wait a minute for the job
-      first_role='a superuser'
-      load_pg_cron
-      earlier_commands setup-extension setup-cron readme-user
-      example readme-sql | psql --no-psqlrc --set ON_ERROR_STOP=1 -h localhost -U shop_app shop >/dev/null
-      ;;
     *extension) earlier_commands setup-extension ;;
     *sql-only)
       installer=shop_owner
@@ -46,7 +40,7 @@ read_page() { # PAGE extension|sql-only
   paste_page "$1 ($2)" "$parts/$1"/* || failed=1
 }
 is_also_for_sql_only() { # PAGE
-  [[ ! $1 =~ ^README|/(setup|getting-started|stage|libpqxx|drogon|drivers)\.md$ ]] &&
+  [[ ! $1 =~ ^README|/(install|cpp|upgrading)\.md$ ]] &&
     ! grep -rqE '^ALTER EXTENSION|migrations/partitioned$' "$parts/$1"
 }
 # The reader only asks make what it would do, so its commands need no database.
@@ -56,7 +50,7 @@ needs_database() { # PAGE
 }
 
 own_transaction() {
-  sql shop "$(example setup-service-path)"
+  sql shop "$(example setup-service-path)" "$(tests/support/excerpt.py client/examples/own_transaction.cpp INSERT)"
   local -x PGHOST=localhost PGUSER=shop_app
   # shellcheck disable=SC2046
   g++ -std=c++23 client/examples/own_transaction.cpp -o "$work/own" $(pkg-config --cflags --libs idempotency libpq) &&
@@ -89,29 +83,17 @@ existing_cpp() (
 is_in_existing_cpp() { # LABEL
   [[ $(<client/examples/existing.cpp) == *"$(example "$1" | sed 's/^/    /')"* ]]
 }
-close_with_json=$(
-  cat <<'SQL'
-SELECT convert_from(coalesce(closed.body, '{"b":1,"a":2}'), 'UTF8')
-FROM idempotency_open(jsonb_build_object('user', '1', 'key', gen_random_uuid(), 'action', 'a', 'fingerprint', repeat('0', 64))) AS opened,
-  idempotency_close(opened.claim, '{"status": 201, "headers": {"Content-Type": "application/json"}}', '{"b":1,"a":2}') AS closed
-SQL
-)
 # The state in which a page leaves its database.
 check_results() { # PAGE
-  if [ "$1" = docs/stage.md ]; then
+  if [ "$1" = docs/cpp.md ]; then
+    test_that "$1: its requests made one order" is 1 shop 'SELECT count(*) FROM orders'
     test_that 'own_transaction.cpp: a retry gets the first response' own_transaction
-    test_that 'the program made one order' is 'B-2|1' shop 'SELECT sku, count(*) FROM orders GROUP BY 1 ORDER BY 1'
+    test_that 'own_transaction.cpp made one order' is 1 shop "SELECT count(*) FROM orders WHERE sku = 'B-2'"
+    test_that 'hello.py answers the same requests' hello_py
   elif [ "$1" = docs/existing.md ] && [ "$installation" = extension ]; then
     test_that 'the page shows a part of existing.cpp' is_in_existing_cpp at-most-once
     test_that 'existing.cpp: the commands in its comment make one order' existing_cpp
     test_that 'the tutorial of at_most_once.hpp runs' at_most_once_tutorial
-  elif [ "$1" = docs/getting-started.md ]; then
-    test_that "$1: its requests made one order" is 1 shop 'SELECT count(*) FROM orders WHERE quantity = 2'
-    test_that "$1: a random UUID is a key afterwards" \
-      is t shop "SELECT idempotency.idempotency_key_of_header(gen_random_uuid()::text) IS NOT NULL"
-    test_that "$1: JSON keeps its bytes afterwards" is '{"b":1,"a":2}' shop \
-      "$search_path" "INSERT INTO principals VALUES (idempotency_key('user', '1'))" BEGIN "$close_with_json" ROLLBACK
-    test_that 'hello.py answers the same requests' hello_py
   fi
 }
 for page in "${pages[@]}"; do

@@ -1,6 +1,6 @@
-"""Runs docs/production.md with the packages, as on a managed server.
+"""Follows the manual's advice for production with the packages, as on a managed server.
 
-tests/operations/setup runs the page's commands for the set-up, backups and the cleanup job.
+tests/operations/setup runs the commands for the set-up, backups and the cleanup job.
 """
 
 from __future__ import annotations
@@ -14,26 +14,13 @@ import manual
 import psycopg
 import pytest
 from flask_service import FLASK_SHOP, Service
+from manual import example
 from pg_idempotency._base.installation import script
 from psycopg.errors import InsufficientPrivilege
 from stock_server import ROOT, SUPERUSER, Server, Shop, stock_server
 
-PARTS: list[manual.Part] = manual.parts("docs/production.md")
-PARTS += manual.parts("client/docs/production.md")
 KEY = "6f1d2c3b-4a59-4e68-9b7a-0c1d2e3f4a5b"  # the UUIDv4 of the page
 Start = Callable[..., Service]
-
-
-def code(name: str) -> str:
-    """The code of the page that has this label, or else begins with these words."""
-    (text,) = {part.text for part in PARTS if is_named(part, name)}
-    return str(text)
-
-
-def is_named(part: manual.Part, name: str) -> bool:
-    if part.label:
-        return bool(part.label == name)
-    return f"{part.text} ".startswith(f"{name} ")
 
 
 @pytest.fixture(scope="module")
@@ -82,7 +69,7 @@ def install(shop: Shop) -> None:
 
 
 def grant_access(shop: Shop) -> None:
-    shop.sql("shop_owner", manual.example("access"))
+    shop.sql("shop_owner", example("access"))
 
 
 def is_usable(shop: Shop) -> bool:
@@ -100,39 +87,24 @@ def ledger(shop: Shop) -> list[str]:
 
 
 def outcome(shop: Shop) -> str:
-    [row] = shop.sql("support", code("production-lookup"))
+    [row] = shop.sql("support", example("production-lookup"))
     return str(row[0])
 
 
 def open_cases(shop: Shop) -> int:
-    [(cases, *_)] = shop.sql("monitor", code("production-open-cases"))
+    [(cases, *_)] = shop.sql("monitor", example("production-open-cases"))
     return int(cases)
 
 
 def settle(shop: Shop, statement: str) -> str:
-    return shop.psql("on_call", f'{code("settle-choose")}\n{statement}')
+    return shop.psql("on_call", f'{example("settle-choose")}\n{statement}')
 
 
 def failover_settings() -> list[str]:
-    return re.findall(r"`(\w+[=:][^`]+)`", manual.example("failover-settings"))
+    return re.findall(r"`(\w+[=:][^`]+)`", example("failover-settings"))
 
 
 # The page.
-
-
-def test_each_command_of_the_page_is_in_a_test() -> None:
-    """Code in a sentence is a mere name unless it has a space, a value or an argument."""
-    files = [*ROOT.glob("tests/docs/*.py"), *ROOT.glob("tests/operations/setup/*.py")]
-    tests = "".join(file.read_text() for file in files)
-    used = re.findall(r'\b(?:code|example|typed)\("([^"]+)"\)', tests)
-    used += re.findall(r"run_example ([\w-]+)", (ROOT / "tests/docs/packages.sh").read_text())
-    commands = [
-        part
-        for part in PARTS
-        if part.kind not in ("heading", "table") and re.search(r"[ =]|\([^)]", part.text)
-    ]
-    assert len(commands) > 25
-    assert [part.text for part in commands if not any(is_named(part, name) for name in used)] == []
 
 
 @pytest.mark.parametrize("setting", failover_settings())
@@ -161,14 +133,14 @@ def test_service_has_no_access_until_it_is_granted(bare_shop: Shop) -> None:
 
 
 def test_update_keeps_access(shop: Shop) -> None:
-    shop.shell("shop_owner", code("sql-only-check"))
+    shop.shell("shop_owner", "migrations/migrate up 'host=localhost dbname=shop user=shop_owner'")
     assert keys(shop) == 0
 
 
 def test_on_call_gets_the_reports_from_its_grant(shop: Shop) -> None:
     shop.sql("shop_owner", "REVOKE ALL ON FUNCTION idempotency.idempotency_open_cases FROM on_call")
-    shop.sql("shop_owner", code("production-on-call-grant"))
-    assert shop.sql("on_call", code("production-open-cases"))[0][0] == 0
+    shop.sql("shop_owner", example("production-on-call-grant"))
+    assert shop.sql("on_call", example("production-open-cases"))[0][0] == 0
 
 
 def test_missing_grant_alerts_and_names_its_remedy(shop: Shop, start: Start) -> None:
@@ -191,14 +163,14 @@ def test_staff_can_neither_read_responses_nor_change_keys(shop: Shop, role: str)
         f"SELECT idempotency.idempotency_find_request({ids})",
         f"SELECT idempotency.idempotency_release({ids})",
         f"SELECT idempotency.idempotency_resolve({ids}, 201)",
-        code("production-open-cases") if role == "support" else code("production-lookup"),
+        example("production-open-cases") if role == "support" else example("production-lookup"),
     ):
         with pytest.raises(InsufficientPrivilege):
             shop.sql(role, statement)
 
 
 def test_limits_for_failovers_leave_a_retry_time_to_wait(shop: Shop) -> None:
-    shop.psql("admin", code("failover-limits"))
+    shop.psql("admin", example("failover-limits"))
     query = """SELECT rolconnlimit > 0, current_setting('statement_timeout')::interval
           > idempotency.idempotency_setting('wait_timeout')::interval
         FROM pg_roles WHERE rolname = CURRENT_USER"""
@@ -213,7 +185,7 @@ def test_node_installs(bare_shop: Shop) -> None:
     shop.write("package.json", "{}")
     options = "--prefer-offline --no-audit --install-links"
     shop.shell("shop_owner", f"npm install {options} pg {ROOT}/client/node")
-    shop.shell("shop_owner", manual.example("node-check"))
+    shop.shell("shop_owner", example("node-check"))
     assert is_usable(shop)
 
 
@@ -225,9 +197,9 @@ def test_django_installs_and_passes_a_test_of_a_retry(bare_shop: Shop) -> None:
         "DATABASES = {'default': {'ENGINE': 'django.db.backends.postgresql', 'NAME': 'shop'}}\n"
         "INSTALLED_APPS += ['shop']\n"
     )
-    shop.write("shop/settings.py", settings + manual.example("django-settings"), "a")
+    shop.write("shop/settings.py", settings + example("django-settings"), "a")
     shop.shell("shop_owner", "python3 manage.py makemigrations shop")
-    shop.shell("shop_owner", "python3 " + manual.example("django-migrate"))
+    shop.shell("shop_owner", "python3 " + example("django-migrate"))
     assert is_usable(shop)
     shop.sql(SUPERUSER, "ALTER ROLE shop_owner CREATEDB")  # for Django's test database
     assert "Ran 1 test" in shop.shell("shop_owner", "python3 manage.py test")
@@ -250,9 +222,9 @@ def test_rails_installs_and_passes_a_test_of_a_retry(bare_shop: Shop) -> None:
 
     shop.sql(SUPERUSER, "ALTER ROLE shop_owner CREATEDB; DROP TABLE orders")  # Rails makes its own
     shop.shell("shop_owner", "bin/rails generate resource order sku quantity:integer")
-    shop.write("app/controllers/orders_controller.rb", manual.example("ruby-hello"))
+    shop.write("app/controllers/orders_controller.rb", example("ruby-hello"))
     shop.write("test/retry_test.rb", (ROOT / "tests/docs/rails_retry_test.rb").read_text())
-    setting = manual.example("rails-fixtures") + " if Rails::VERSION::MAJOR >= 7"
+    setting = example("rails-fixtures") + " if Rails::VERSION::MAJOR >= 7"
     shop.write("config/environments/test.rb", f"Rails.application.configure {{ {setting} }}", "a")
     tests = "bin/rails db:create db:migrate; PARALLEL_WORKERS=1 bin/rails test"
     assert re.search("1 runs, .* 0 failures, 0 errors", shop.shell("shop_owner", tests))
@@ -265,12 +237,12 @@ def alembic_shop(bare_shop: Shop) -> Shop:
     shop.shell("shop_owner", "python3 -m alembic init db")
     shop.shell("shop_owner", f"sed -i 's|^sqlalchemy.url.*|{url}|' alembic.ini")
     header = "revision, down_revision = 'keys', None\n"
-    shop.write("db/versions/keys.py", header + manual.example("alembic-revision"))
+    shop.write("db/versions/keys.py", header + example("alembic-revision"))
     return shop
 
 
 def test_alembic_installs(alembic_shop: Shop) -> None:
-    command = "python3 -m " + manual.example("alembic-upgrade")
+    command = "python3 -m " + example("alembic-upgrade")
     assert "Warning" not in alembic_shop.shell("shop_owner", command)
     assert is_usable(alembic_shop)
 
@@ -304,17 +276,17 @@ def test_job_with_sqlalchemy_needs_autocommit(shop_with_expired_key: Shop) -> No
         "with create_engine('postgresql+psycopg2://', {}).begin() as connection:\n"
         "    connection.exec_driver_sql({!r})\n"
     )
-    shop.write("job.py", job.format("", code("packages-cleanup")))
+    shop.write("job.py", job.format("", example("packages-cleanup")))
     assert "invalid transaction termination" in shop.shell("shop_cleaner", "python3 job.py", 1)
     assert keys(shop) == 1
-    shop.write("job.py", job.format("isolation_level='AUTOCOMMIT'", code("packages-cleanup")))
+    shop.write("job.py", job.format("isolation_level='AUTOCOMMIT'", example("packages-cleanup")))
     shop.shell("shop_cleaner", "python3 job.py")
     assert keys(shop) == 0
 
 
 def test_cleanup_in_a_transaction_raises_a_documented_sqlstate(shop: Shop) -> None:
     with pytest.raises(psycopg.Error) as raised:
-        shop.sql("shop_cleaner", code("packages-cleanup"), autocommit=False)
+        shop.sql("shop_cleaner", example("packages-cleanup"), autocommit=False)
     assert re.search(
         f"{raised.value.sqlstate} .*idempotency_cleanup", manual.prose("docs/errors.md")
     )
@@ -342,41 +314,41 @@ def test_failure_after_a_write_raises_both_alerts(shop: Shop, failed_service: Se
 
 
 def test_log_names_the_user_of_a_listed_case(shop: Shop, failed_service: Service) -> None:
-    [(principal_id, key, *_)] = shop.sql("on_call", code("SELECT * FROM"))
+    [(principal_id, key, *_)] = shop.sql("on_call", example("settle-list"))
     assert f'principal_id {principal_id}, key {key}, user "42"' in failed_service.log.read_text()
 
 
 def test_ticket_finds_a_request_only_for_its_own_sender(shop: Shop, start: Start) -> None:
     assert start().post("/refunds", KEY).status == 201
     assert outcome(shop) == "completed"
-    for argument in (code("tenant =>"), code("guest =>")):
-        [row] = shop.sql("support", code("production-lookup").replace("')", f"', {argument})"))
+    for argument in ("tenant => 'acme'", "guest => true"):
+        [row] = shop.sql("support", example("production-lookup").replace("')", f"', {argument})"))
         assert row[0] == "not_found"
 
 
 def test_retry_of_a_released_case_runs(shop: Shop, failed_service: Service) -> None:
     shop.sql("shop_app", "DELETE FROM ledger")
-    assert settle(shop, code("own-commits-release")) == "t"
+    assert settle(shop, example("own-commits-release")) == "t"
     assert failed_service.post("/refunds", KEY) == (201, {"refund": 1}, False)
     assert (ledger(shop), open_cases(shop)) == (["refund", "receipt"], 0)
 
 
 def test_wrong_response_can_be_corrected(shop: Shop, failed_service: Service) -> None:
-    assert settle(shop, code("own-commits-resolve").replace("17", "16")) == "t"
-    assert settle(shop, code("own-commits-resolve")) == "f"
-    assert settle(shop, code("settle-reopen")) == "t"
-    assert settle(shop, code("own-commits-resolve")) == "t"
+    assert settle(shop, example("own-commits-resolve").replace("17", "16")) == "t"
+    assert settle(shop, example("own-commits-resolve")) == "f"
+    assert settle(shop, example("settle-reopen")) == "t"
+    assert settle(shop, example("own-commits-resolve")) == "t"
     assert failed_service.post("/refunds", KEY) == (201, {"refund": 17}, True)
 
 
 def test_case_can_outlive_a_weekend(shop: Shop, start: Start) -> None:
-    shop.sql("shop_owner", code("production-keep-cases"))
+    shop.sql("shop_owner", example("production-keep-cases"))
     assert start().post("/refunds", KEY, fault="raise").status == 500
     shop.sql(
         "shop_app",
         "UPDATE idempotency.idempotency_keys SET expires_at = expires_at - interval '4 days'",
     )
-    shop.sql("shop_cleaner", code("packages-cleanup"))
+    shop.sql("shop_cleaner", example("packages-cleanup"))
     assert outcome(shop) == "unknown"
 
 
@@ -390,7 +362,7 @@ def test_fixture_lets_a_second_run_pass(shop: Shop) -> None:
     assert "1 failed" in shop.shell("shop_app", tests, status=1)
     shutil.copy(shop.folder / "forget_keys.py", shop.folder / "conftest.py")
     assert "1 passed" in shop.shell("shop_app", tests)
-    shop.sql("shop_app", manual.example("packages-forget-keys"))
+    shop.sql("shop_app", example("packages-forget-keys"))
     assert keys(shop) == 0
 
 
@@ -399,13 +371,13 @@ def test_fixture_lets_a_second_run_pass(shop: Shop) -> None:
 
 def test_switch_ignores_stored_keys_until_it_is_removed(shop: Shop, start: Start) -> None:
     assert not start().post("/refunds", KEY).is_replay
-    assert not start(manual.example("packages-switch-off")).post("/refunds", KEY).is_replay
+    assert not start(example("packages-switch-off")).post("/refunds", KEY).is_replay
     assert start().post("/refunds", KEY).is_replay
     assert ledger(shop).count("refund") == 2
 
 
 def test_steps_run_again_with_new_keys_when_switched_off(shop: Shop, start: Start) -> None:
-    service = start(manual.example("packages-switch-off"))
+    service = start(example("packages-switch-off"))
     first, retry = (service.post("/payments", KEY) for _ in range(2))
     assert (first.status, retry.status) == (201, 201)
     assert first.body["provider_key"] != retry.body["provider_key"]
@@ -436,6 +408,6 @@ def test_request_of_a_killed_service_is_seen_found_and_settled(shop: Shop, start
     refusal = service.post("/refunds", KEY)
     assert (refusal.status, refusal.body["code"]) == (409, "outcome_unknown")
 
-    assert settle(shop, code("own-commits-resolve")) == "t"
+    assert settle(shop, example("own-commits-resolve")) == "t"
     assert service.post("/refunds", KEY) == (201, {"refund": 17}, True)
     assert (ledger(shop), outcome(shop), open_cases(shop)) == (["refund"], "settled", 0)

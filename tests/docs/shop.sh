@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Pays in the shop of make demo, in a real browser: twice, with a network that fails, and on a phone. Takes the picture of docs/getting-started.md.
+# Pays in the shop of make demo, in a real browser: twice, with a network that fails, and on a phone. Takes the picture of docs/cpp.md.
 # Usage: tests/docs/shop.sh [PICTURE]
 . "$(dirname "$0")/../support/lib.sh"
 

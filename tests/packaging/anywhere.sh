@@ -35,7 +35,8 @@ rails_service() { # NAME SOURCE-IN-THE-GEMFILE [GEM]
     follow ruby "s|path: '~/pg_idempotency/client/ruby'|$2|" && has_one_order shop_development
 }
 cpp_service() {
-  mkdir "$work/cpp" && git clone --quiet . "$work/cpp/pg_idempotency" && example cpp-fetch-content >"$work/cpp/CMakeLists.txt" &&
+  mkdir "$work/cpp" && git clone --quiet . "$work/cpp/pg_idempotency" &&
+    tests/support/excerpt.py client/CMakeLists.txt '# CMakeLists.txt' >"$work/cpp/CMakeLists.txt" &&
     sed "s/8080/$port/" client/examples/hello.cpp >"$work/cpp/hello.cpp" || return 1
   HOME=$work/cpp cmake -S "$work/cpp" -B "$work/cpp/build" -DCMAKE_UNITY_BUILD=ON -DCMAKE_DISABLE_FIND_PACKAGE_CLI11=ON &&
     cmake --build "$work/cpp/build" --parallel 2 && database_from client/node &&

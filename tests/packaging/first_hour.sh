@@ -126,7 +126,8 @@ SHELL
 chroot "$machine" chown -R dev /home/dev
 
 cp -a "$machine" "$work/image"
-for label in container container-init; do tests/support/manual.py example "$label" >"$work/image/root/$label"; done
+tests/support/manual.py example container >"$work/image/root/container"
+tests/support/excerpt.py Dockerfile 'pg_idempotency setup' >"$work/image/root/container-init"
 test_that 'the image installs nothing, and can be set up' tests/support/chroot.sh run "$work/image" \
   "PIP_CERT=/etc/ssl/certs/ca-certificates.crt PGPORT=$(free_port) /home/dev/pg_idempotency/tests/packaging/image.sh /root/container /root/container-init"
 rm -rf --one-file-system "$work/image"

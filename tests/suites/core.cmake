@@ -87,6 +87,6 @@ suite(generated SECONDS 11 BUILDS extension idempotency idempotency-openapi INST
   RUNS make --no-print-directory codegen-check)
 suite(arch SECONDS 5 INSTALLS @pytest RUNS tests/static/arch.sh)
 suite(docs SECONDS 1 INSTALLS @pytest RUNS tests/docs/pages.sh)
-suite(docs.names SECONDS 1 INSTALLS @pytest RUNS ${pytest} tests/docs/architecture_test.py tests/docs/manual_test.py)
+suite(docs.names SECONDS 1 INSTALLS @pytest RUNS ${pytest} tests/docs/links_test.py tests/docs/architecture_test.py tests/docs/manual_test.py)
 suite(lint SECONDS 22 INSTALLS @pytest @linters RUNS tests/static/lint.sh)
 suite(lint.portable SECONDS 9 INSTALLS @pytest @linters RUNS ${pytest} tests/static/portable_test.py)

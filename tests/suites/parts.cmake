@@ -72,7 +72,7 @@ suite(fingerprint SECONDS 46 BUILDS extension unit_tests idempotency-fingerprint
 # Each command and program in the manual works on a server with Debian's defaults. The client to copy keeps its key
 # until it knows the outcome.
 set(needs BUILDS extension installed INSTALLS @services @adapters @cron @headers)
-set(long_pages README.md docs/getting-started.md docs/operating.md docs/setup.md docs/stage.md docs/upgrading.md)
+set(long_pages README.md docs/cpp.md docs/existing.md docs/install.md docs/operating.md docs/upgrading.md)
 foreach(page IN LISTS long_pages)
   cmake_path(GET page STEM name)
   suite(examples.${name} SECONDS 70 ${needs} RUNS tests/docs/examples.sh ${page})

@@ -73,7 +73,7 @@ suite(middleware.messages SECONDS 57 BUILDS extension INSTALLS @protocol @redis
 suite(languages SECONDS 200 BUILDS extension INSTALLS @services RUNS tests/docs/languages.sh)
 suite(shop SECONDS 60 BUILDS extension orders_server INSTALLS @pytest @browser RUNS tests/docs/shop.sh)
 
-# The page Production works after each installation: keys are deleted, a dump restores, a service drains, and the
+# The guide for operators works after each installation: keys are deleted, a dump restores, a service drains, and the
 # request of a killed service is settled. Keys survive replication and a failover.
 suite(production SECONDS 69 BUILDS extension INSTALLS @services @cron RUNS ${pytest} tests/docs/production_test.py)
 suite(production.incident SECONDS 12 BUILDS extension INSTALLS @pytest

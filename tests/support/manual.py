@@ -7,8 +7,7 @@ above a block or a table, or directly behind code in a sentence:
     <!-- example: django-settings -->
     Run `manage.py migrate`<!-- example: django-migrate --> first.
 
-A manual page has its label in a comment above .EX, and one of the SOURCES in the first line of an
-indented block in a comment. Both lines end with "example: LABEL".
+In a manual page, the label is the comment `.\\" example: LABEL` on the line above .EX.
 
 The id of a refusal stands behind the words that describe it, in one of the REFERENCES:
 
@@ -21,7 +20,6 @@ Tests in Python import this module. The others run one of these commands:
     manual.py example LABEL                the code with this label
     manual.py rows LABEL                   the rows of a table, with tabs between the cells
     manual.py refusals                     the ids of all refusals
-    manual.py links PAGE...                each link, as PAGE:TARGET
     manual.py sentences PAGE...            each piece of code in a sentence
     manual.py split PAGE FOLDER            writes each part of the page to a file
 """
@@ -35,7 +33,7 @@ from typing import Iterator, NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ("*.md", "docs/*.md", "client/*/*.md")
-SOURCES = ("client/tools/*.1", "Dockerfile", "client/CMakeLists.txt", "client/examples/client.mjs")
+MANUAL_PAGES = "client/tools/*.1"
 REFERENCES = (
     "client/node/src/index.d.ts",
     "client/python/pg_idempotency/__init__.py",
@@ -46,9 +44,6 @@ REFUSAL = r"<!--\s+refusal:\s+([a-z0-9-]+)\s+-->"
 BLOCK = rf"(?m)^(?: *{LABEL}\n+)?(?P<indent> *)```(?P<language>\S*)\n(?P<code>(?:.*\n)*?) *```$"
 TABLE = rf"(?m)^{LABEL}\n+(?P<rows>(?:\|.*\n)+)"
 BLOCK_IN_MANUAL_PAGE = r'(?ms)^\.\\" example: (?P<label>\S+)\n\.EX\n(?P<code>.*?)^\.EE$'
-BLOCK_IN_COMMENT = (
-    r"(?m)^(?P<sign>#|//) {5}example: (?P<label>\S+)\n(?P<code>(?:(?P=sign)(?: {5}.*)?\n)+)"
-)
 CODE_IN_SENTENCE = rf"`(?P<code>(?:[^`\n]|\n(?!\n))+)`(?:{LABEL})?"
 ROLE = r"\b[Aa]s (a superuser|the owner of the database|the installing role|`shop_app`)"
 
@@ -78,21 +73,17 @@ def parts(page: str | Path) -> list[Part]:
     return sorted(found, key=lambda part: part.line)
 
 
-def blocks_in_sources() -> Iterator[Part]:
-    """The labelled examples that stand in manual pages and comments."""
-    for file in (file for pattern in SOURCES for file in ROOT.glob(pattern)):
-        for found in re.finditer(BLOCK_IN_MANUAL_PAGE, _read(file)):
+def blocks_in_manual_pages() -> Iterator[Part]:
+    for page in ROOT.glob(MANUAL_PAGES):
+        for found in re.finditer(BLOCK_IN_MANUAL_PAGE, _read(page)):
             yield Part(_line_of(found), "text", found["code"].replace(r"\e", "\\"), found["label"])
-        for found in re.finditer(BLOCK_IN_COMMENT, _read(file)):
-            code = re.sub(f"(?m)^{found['sign']} {{0,5}}", "", found["code"])
-            yield Part(_line_of(found), "text", code, found["label"])
 
 
 def labelled(label: str) -> Part:
     """Raises LookupError unless exactly one part of the manual has this label."""
     candidates = [page for page in pages() if label in re.findall(LABEL, _read(page))]
     found = [part for page in candidates for part in parts(page) if part.label == label]
-    found += [part for part in blocks_in_sources() if part.label == label]
+    found += [part for part in blocks_in_manual_pages() if part.label == label]
     if len(found) != 1:
         raise LookupError(f"the manual has {len(found)} examples with the label {label}")
     return found[0]
@@ -191,8 +182,6 @@ def _run(command: str = "", *arguments: str) -> str:
         return "\n".join("\t".join(row) for row in rows(arguments[0]))
     if call == ("refusals", 0):
         return "\n".join(sorted(refusals()))
-    if command == "links":
-        return "\n".join(f"{page}:{target}" for page in arguments for target in links(page))
     if command == "sentences":
         return "\n".join(code for page in arguments for code in sentences(page))
     if call == ("split", 2):

@@ -45,7 +45,7 @@ public:
     /// The transaction was rolled back, and running it again may succeed: a conflict with another one, or a lost connection.
     ///
     /// It does not say whether to deliver a message again. It is false while PostgreSQL is down (08001) or the first
-    /// delivery is still running (IK001), and a later delivery can succeed after both. See docs/messages.md.
+    /// delivery is still running (IK001), and a later delivery can succeed after both. See message.hpp.
     [[nodiscard]] bool retryable() const noexcept {
         return sqlstate_ == "40001" || sqlstate_ == "40P01" || sqlstate_ == "55P03" || sqlstate_ == "08006";
     }

@@ -767,8 +767,8 @@ $lock$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_install_lock() IS
 'Internal: locks our tables, without making requests wait behind a long transaction.';
--- The owner of our tables. The cleanup, the mark, the reports and the foreign key act as that role,
--- and so does each trigger that they fire. So it is never a superuser.
+-- The role that owns our tables. The cleanup, the mark, the reports and the foreign key act as that
+-- role, and so does each trigger that they fire. So it is never a superuser.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_install_role()
 RETURNS void
@@ -5881,7 +5881,7 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_unless_sealed(
   @extschema@.idempotency_http_response, text) IS
 'Internal: replaces a sealed response with a refusal, for a caller that cannot unseal it.';
--- Recognizes what a library has sealed with a secret that the server never sees. docs/sealing.md
+-- Recognizes what a library has sealed with a secret that the server never sees. docs/formats.md
 -- has the format, and extension/keys/sealed.hpp has these two functions for C++.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_marker(bytes bytea)
@@ -5905,7 +5905,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_comparable(bytea, bytea) IS
 'Internal: whether two fingerprints are keyed with the same secret, or are both plain.';
 -- Compares fingerprints. That of a body with long numbers is the first half of the hash in which
 -- they are rounded, a marker, and the end of a hash that has all their digits. Before format 6 such
--- a request stored the rounded hash, so we accept that hash too. docs/fingerprint.md has the
+-- a request stored the rounded hash, so we accept that hash too. docs/formats.md has the
 -- format, and client/core/long_numbers.cpp has this function for C++.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_same_request(stored bytea, given bytea)
@@ -7229,7 +7229,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_end_attempt(
   regclass, jsonb, jsonb, text, boolean, boolean) IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
 -- What handle_once in C++, Go and Java calls before and after its callback: the two statements of
--- docs/messages.md, under the principal of messages, which the first message adds.
+-- docs/formats.md, under the principal of messages, which the first message adds.
 --
 -- None of these functions sets search_path, because the application's triggers on our tables may
 -- need the caller's. So the names of functions are qualified.
@@ -7348,7 +7348,8 @@ BEGIN
     RAISE foreign_key_violation USING
       MESSAGE = pg_catalog.format('messages need a row with the id %s in principals', principal),
       DETAIL = 'It could not be added, because that table belongs to the application.',
-      HINT = 'Insert it once, with the values that your table requires. See docs/messages.md.';
+      HINT = 'Insert it once, with the values that your table requires. '
+        'See docs/external.md#messages.';
   END IF;
   PERFORM pg_catalog.set_config('lock_timeout', lock_timeout, true);
   RETURN principal;
@@ -7773,8 +7774,12 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_erase(text, text[], boolean, text[]) IS
 'Deletes a user''s stored responses, both in `tenants` and without a tenant, so their retries '
-'run again. For a guest, pass the `keys` that it sent. Returns a row per tenant. Requests that '
-'may be running are counted in `kept`, so erase them later. '
+'run again. For a guest, pass its id, `guest` and the `keys` that it sent. Returns a row per '
+'tenant. Requests that may be running are counted in `kept`, so erase them later: those in steps '
+'for `takeover_after`, and those with own commits for a day more. Responses under other tenants '
+'or guest keys stay until they expire, and so do other users'' responses that mention the person. '
+'The row in `principals` has the id or its hash, so delete it once `kept` is 0, after checking '
+'what that cascades to. Under row-level security, a service needs BYPASSRLS for this function. '
 'Example: SELECT erased, kept FROM idempotency_erase(''4711'', ARRAY[''acme'']);';
 -- Settles a key whose outcome is unknown. Release says that its request did not happen, resolve
 -- says that it did, and reopen takes a wrong resolve back. sql/operations/unknown_outcomes.sql
@@ -7992,7 +7997,7 @@ END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_release_case(uuid, uuid, timestamptz) IS
 'Calls `idempotency_release` if the key is still the open case with this `created_at`, and returns '
-'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
+'whether it did. So it is safe to repeat. Example: see docs/existing.md.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_resolve_case(
   principal_id uuid, key uuid, created_at timestamptz, status integer, body jsonb DEFAULT NULL,
@@ -8010,7 +8015,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_resolve_case(
   uuid, uuid, timestamptz, integer, jsonb, jsonb, uuid) IS
 'Calls `idempotency_resolve` if the key is still the open case with this `created_at`, and returns '
-'whether it did. So it is safe to repeat. Example: see client/docs/production.md.';
+'whether it did. So it is safe to repeat. Example: see docs/existing.md.';
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_reopen_case(
   principal_id uuid, key uuid, created_at timestamptz)
@@ -8061,7 +8066,7 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_reopen_case(uuid, uuid, timestamptz) IS
 'Takes back a wrong resolve, so that you can settle the case again. Returns false for a key that '
-'no operator has resolved. Example: see client/docs/production.md.';
+'no operator has resolved. Example: see docs/existing.md.';
 -- idempotency_stats() reports the number and the size of the keys. Both installations have it.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_stats(
@@ -8192,7 +8197,7 @@ BEGIN
       DETAIL = 'The scheduled cleanup is a job of pg_cron. '
         'CALL idempotency_cleanup() works without it. '
         'The job logs in like a client, so give its role a password, and put that into the '
-        '.pgpass of the server''s system user: see docs/operating.md#by-hand. '
+        '.pgpass of the server''s system user: see man pg_idempotency, section BY HAND. '
         'After you have scheduled a job, confirm its first run in cron.job_run_details.',
       HINT = CASE
         -- Whoever controls our schema decides what the job runs, so it must not be a superuser's.
@@ -8401,7 +8406,7 @@ COMMENT ON PROCEDURE @extschema@.idempotency_cleanup(integer) IS
 COMMENT ON FUNCTION @extschema@.idempotency_schedule_cleanup() IS
 'Schedules the cleanup with pg_cron, every `idempotency.cleanup_interval`, and returns the '
 'job''s id. `cron.unschedule(''idempotency_cleanup'')` removes the job. '
-'Example: see docs/production.md.';
+'Example: see client/tools/pg_idempotency.1.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_stats() IS
 'Reports the table''s size, and in `keys` PostgreSQL''s estimate of its rows. `expired` is counted '

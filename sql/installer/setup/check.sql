@@ -21,7 +21,7 @@ DECLARE
 BEGIN
   IF missing IS NOT NULL THEN
     RAISE undefined_object USING MESSAGE = format('the role %I does not exist', missing),
-      HINT = 'Create the login of your service first: see docs/setup.md#create-a-database.';
+      HINT = 'Create the login of your service first: see docs/install.md#create-a-database.';
   ELSIF NOT has_service AND services = '{}' THEN
     RAISE invalid_parameter_value USING MESSAGE = 'no service has access to this database yet',
       HINT = 'Name the login of your service with --service.';
@@ -33,7 +33,7 @@ BEGIN
     RAISE duplicate_table USING MESSAGE = 'this database has a table public.principals',
       DETAIL = 'With --schema public, each key belongs to a row of that table, and is deleted with '
         'it. With --schema idempotency, we keep our own list of users, which begins empty.',
-      HINT = 'Pass one of the two options. See docs/setup.md#install.';
+      HINT = 'Pass one of the two options. See man pg_idempotency, section CHOOSING THE SCHEMA.';
   END IF;
 
   -- The installer calls what it finds in our schema. So whoever can replace those objects must

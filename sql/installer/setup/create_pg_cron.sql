@@ -16,13 +16,13 @@ BEGIN
           'need pg_monitor to read that setting.';
     END;
     report := format(E'created the extension pg_cron in the database %I, so a login that dumps '
-      'that database now needs BYPASSRLS: see docs/production.md#backups\n', current_database());
+      'that database now needs BYPASSRLS: see docs/operating.md#backups\n', current_database());
   END IF;
   PERFORM set_config('idempotency_migrate.report', report, true);
 
   IF NOT has_schema_privilege('cron', 'USAGE') THEN
     RAISE insufficient_privilege USING MESSAGE = 'you may not schedule jobs',
-      HINT = 'An administrator can allow that: see docs/production.md#with-pg_cron.';
+      HINT = 'An administrator can allow that: see docs/install.md#managed-server.';
   ELSIF to_regproc('cron.schedule_in_database') IS NULL THEN
     RAISE object_not_in_prerequisite_state USING
       MESSAGE = 'the extension pg_cron is older than 1.4',
@@ -33,7 +33,7 @@ BEGIN
   THEN
     RAISE insufficient_privilege USING MESSAGE = 'you may not schedule jobs in another database',
       HINT = format('An administrator can allow that, or set cron.database_name to %I: '
-        'see docs/production.md#with-pg_cron.', plan ->> 'database');
+        'see docs/install.md#managed-server.', plan ->> 'database');
   END IF;
 END
 $$;

@@ -107,7 +107,7 @@ BEGIN
       HINT = format('If the connection has failed, check that pg_hba.conf admits %I at %s, and '
         'that the server''s password file has its password. This command adds that of the '
         'restricted role if you run it on the server as its system user. '
-        'See docs/production.md#with-pg_cron.',
+        'See man pg_idempotency, section BY HAND.',
         job.username, job.nodename);
   END IF;
   PERFORM set_config(

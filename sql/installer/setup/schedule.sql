@@ -36,7 +36,7 @@ BEGIN
       RAISE insufficient_privilege USING
         MESSAGE = format('the role %s may have a job already, which you cannot see', existing),
         HINT = 'An administrator can look into cron.job. If the job is there, pass --no-job. '
-          'Otherwise, let them schedule it: see docs/operating.md#by-hand.';
+          'Otherwise, let them schedule it: see man pg_idempotency, section BY HAND.';
     END IF;
     RETURN;
   END IF;
@@ -49,7 +49,8 @@ BEGIN
     RAISE duplicate_object USING MESSAGE = format('the role %s has another purpose', existing),
       DETAIL = 'The job''s role can read every stored response, and must not be able to become a '
         'superuser.',
-      HINT = 'Rename that role, or give the job another one: see docs/operating.md#by-hand.';
+      HINT = 'Rename that role, or give the job another one: '
+        'see man pg_idempotency, section BY HAND.';
   END IF;
   IF shobj_description(to_regrole(quote_ident(cleaner)), 'pg_authid') IS NULL THEN
     EXECUTE format('COMMENT ON ROLE %I IS %L', cleaner, plan ->> 'comment');

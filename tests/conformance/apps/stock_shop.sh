@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/setup.md on the stock server in STOCK_CLUSTER, and stops before the installation and the example's table.
+# Follows docs/install.md on the stock server in STOCK_CLUSTER, and stops before the installation and the example's table.
 set -euo pipefail
 support=$(cd "$(dirname "$0")/../../support" && pwd)
 USER=$(id -un)

@@ -13,6 +13,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from excerpt import excerpt
 from harness import Wait
 from manual import example
 from setup_command import (
@@ -160,8 +161,8 @@ def init_script_of_the_image_needs_neither_tcp_nor_a_password(shop: Shop) -> Non
     [settings] = re.findall(r"(?m)^RUN (.*)>>\S+/postgresql.conf.sample$", dockerfile)
     on_server(shop, f"{settings} >>data/postgresql.conf")
     configure(shop, "listen_addresses ''")
-    script = "POSTGRES_DB=shop POSTGRES_USER=postgres; sudo -u postgres " + example(
-        "container-init"
+    script = "POSTGRES_DB=shop POSTGRES_USER=postgres; sudo -u postgres " + excerpt(
+        "Dockerfile", "pg_idempotency setup"
     )
     assert HEALTHY in shop.shell(SUPERUSER, script)
     assert not password_file(shop).exists()

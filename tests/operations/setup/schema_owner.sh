@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # A superuser installs, and the role of the application owns the database, and so the schema public.
 # That role can rename the schema and replace our objects in it. None of its code may run as the
-# superuser, or as the owner of our tables.
+# superuser, or as the role that owns our tables.
 . "$(dirname "$0")/../../support/lib.sh"
 
 next=0

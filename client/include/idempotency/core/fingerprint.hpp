@@ -16,7 +16,7 @@ namespace idempotency {
 using Fingerprint = std::array<std::uint8_t, 32>;
 
 /// Computes fingerprints: SHA-256 over the upper-case method, LF, the escaped path without query, LF, and the
-/// canonical body (docs/fingerprint.md). Canonical body: RFC 8785 when the body has a canonical form, the raw bytes
+/// canonical body (docs/formats.md). Canonical body: RFC 8785 when the body has a canonical form, the raw bytes
 /// otherwise, empty when there is no body. A number with more digits than a double holds counts with all of them.
 /// Keeps its buffers; one object a thread.
 class IDEMPOTENCY_EXPORT Fingerprinter {

@@ -21,7 +21,7 @@ WITH {key_table}, {schema_holder}, {code_owner}, cron AS (
   AND has_function_privilege(r.oid, code.oid, 'EXECUTE')
   AND has_schema_privilege(r.oid, n.oid, 'USAGE')
 ), cleaner AS (
-  -- the role of docs/setup.md, with a number if its name is taken for another purpose
+  -- the role of docs/install.md, with a number if its name is taken for another purpose
   SELECT name, number, purpose, r.oid IS NULL AS is_new
   FROM generate_series(1, 100) AS number
   CROSS JOIN CAST(
@@ -52,7 +52,7 @@ WITH {key_table}, {schema_holder}, {code_owner}, cron AS (
   FROM cleaner
 ), schedule AS (
   SELECT concat_ws(E'\n',
-    '-- This needs a superuser. For other ways, see docs/setup.md#delete-expired-keys.',
+    '-- This needs a superuser. For other ways, see docs/operating.md#cleanup.',
     CASE WHEN is_new THEN format('CREATE ROLE %I LOGIN;', c.name) END,
     CASE WHEN is_new THEN format('COMMENT ON ROLE %I IS %L;', c.name, purpose) END,
     CASE WHEN is_new AND NOT has_workers THEN new_password END,
@@ -101,11 +101,11 @@ SELECT CASE WHEN is_here OR database_name <> current_database() THEN 'look in'
   CASE WHEN is_here OR database_name <> current_database() THEN statement
     WHEN database_name IS NOT NULL THEN
       E'-- After this, a login that dumps this database needs BYPASSRLS, '
-      'so first see docs/production.md#backups.\nCREATE EXTENSION pg_cron;\n'
+      'so first see docs/operating.md#backups.\nCREATE EXTENSION pg_cron;\n'
       || statement || E'\n' || grant_worker
     WHEN NOT may_look THEN format('GRANT pg_monitor TO %I;', CURRENT_USER)
     ELSE E'-- pg_idempotency setup prints the commands that load pg_cron, which need a restart: '
-      'see docs/setup.md#delete-expired-keys.\n'
+      'see docs/operating.md#cleanup.\n'
       '-- Or call the cleanup from a crontab, and pass --skip cleanup_job.' END,
   quote_ident(database_name), cleaner.name, new_password,
   coalesce((SELECT name FROM code_owner), (SELECT name FROM schema_holder))::text,

@@ -11,7 +11,7 @@ SELECT CASE WHEN many THEN 'warning' ELSE 'ok' END,
   format('multixact members: %s percent of the limit', files * 100 / 82040),
   CASE WHEN many THEN concat(
     (SELECT E'-- If many guests, or many requests of one user, run at the same time, '
-      'drop the foreign key: see docs/operating.md#many-guests.\n'
+      'drop the foreign key: see docs/scaling.md#many-guests.\n'
       '-- Then the keys of a deleted principal stay until they expire, '
       'and unknown principals are accepted.\n' FROM foreign_key LIMIT 1),
     E'-- The server frees members when all its databases are frozen. '

@@ -117,7 +117,7 @@ SELECT 'warning',
   E'-- Messages, steps and random UUIDs cause this. '
   'Keep messages in a database without partitions, and have clients send UUIDv7.\n'
   '-- Do not delete live keys, because a retry would write twice. '
-  'See migrations/partitioned/README.md.'
+  'See docs/scaling.md#partitions.'
 FROM hashed WHERE prevented_share >= 0.05 OR prevented_at IS NOT NULL
 UNION ALL
 SELECT 'warning', format('empty partitions that the cleanup could not drop: %s', count(*)),

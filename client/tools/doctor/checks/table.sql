@@ -72,7 +72,7 @@ SELECT 'critical',
   CASE WHEN NOT is_taken THEN {migrate_up}
       || E'\n-- Then give your service and your job access again: see docs/operating.md#access.'
     ELSE '-- If the table belongs to your application, remove our functions, '
-      'and install in a new schema: see docs/setup.md#install.' END
+      'and install in a new schema: see docs/install.md#install.' END
 FROM installed AS n,
   LATERAL (
     SELECT to_regclass(format('%I.idempotency_keys', n.nspname)) IS NOT NULL) AS name (is_taken)

@@ -176,7 +176,7 @@ func respondToPanic(w http.ResponseWriter) {
 func outer(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer respondToPanic(w)
-		if os.Getenv("FAILOVERS") == "defaults" { // as client/docs/production.md advises
+		if os.Getenv("FAILOVERS") == "defaults" { // as docs/packages.md advises
 			limited, cancel := withTimeout(r)
 			defer cancel()
 			r = limited
