@@ -1,5 +1,5 @@
 // OpenSSL 3 deprecates these functions in favour of EVP_Digest. But that uses global state, which exit() frees while
-// other threads are still running. These use none, and cannot fail.
+// other threads are still running. These use none, and cannot fail. They bypass a FIPS provider.
 #include "core/sha256.hpp"
 
 #include <openssl/sha.h>
