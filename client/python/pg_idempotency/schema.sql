@@ -8301,7 +8301,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_save_final(
   uuid, uuid, text, bytea, integer, jsonb, uuid, interval, timestamptz) IS
 'Stores a final error after you rolled back the whole transaction. Send the response that the '
 'function returns, because another request with the key may have been faster. `at` is the time, '
-'as in `idempotency_begin`. Example: see README.md.';
+'as in `idempotency_begin`. Example: see docs/sql.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_key(text[]) IS
 'Makes a key from other values. The same values always give the same key. '
