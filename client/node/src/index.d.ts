@@ -59,9 +59,9 @@ export function protect(
  *   Prisma 7     connectPrisma(new PrismaClient({ adapter: new PrismaPg(pool) }), pool)
  *   Prisma 8     postgres({ contract, pg: pool })
  *
- * The functions for ORMs throw if the ORM's connection settings have a stricter isolation level
- * than the pool's. Move that level to the pool, or to the role with ALTER ROLE if PgBouncer drops
- * options:
+ * The functions for ORMs throw if the ORM's connection settings ask for TLS, and the pool's do not.
+ * They also throw if the ORM has a stricter isolation level than the pool. Move that level to the
+ * pool, or to the role with ALTER ROLE if PgBouncer drops options:
  *
  *   new pg.Pool({ options: '-c default_transaction_isolation=serializable' })
  */

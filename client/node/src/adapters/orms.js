@@ -5,7 +5,7 @@ const { promisify } = require('node:util');
 const { surviveLoss } = require('../postgres/driver.js');
 const { member } = require('../transaction/link.js');
 const { isUnclaimed, originalOf, poolsOfConnectedPrisma } = require('../transaction/pool.js');
-const { requireIsolation } = require('./orm_isolation.js');
+const { requireSettings } = require('./orm_settings.js');
 
 /** @typedef {import('pg').Pool} Pool */
 /** @typedef {import('pg').PoolClient} Client */
@@ -100,14 +100,14 @@ function connectKnex(db, pool) {
   if (client?.driverName !== 'pg')
     throw new TypeError('pg-idempotency: connectKnex() needs Knex with the client pg.');
   const { options } = originalOf(pool);
-  requireIsolation(options, client.connectionSettings);
+  requireSettings(options, client.connectionSettings);
   keepTimeout(pool, timeoutOfKnex(client.config));
   const afterCreate = client.config.pool?.afterCreate;
   // Knex calls a function that gives its settings only when it connects, so we wait until then too.
   const { connection: settings } = client.config;
   let uncheckedSettings = typeof settings === 'function' ? settings : undefined;
   prepareConnections(pool, async (connection) => {
-    if (uncheckedSettings) requireIsolation(options, await uncheckedSettings());
+    if (uncheckedSettings) requireSettings(options, await uncheckedSettings());
     uncheckedSettings = undefined;
     client.version ??= await client.checkVersion(connection);
     await client.setSchemaSearchPath(connection);
@@ -156,7 +156,7 @@ function connectSequelize(db, pool) {
     throw new TypeError(
       'pg-idempotency: connectSequelize() needs Sequelize 6 with the dialect postgres.',
     );
-  requireIsolation(originalOf(pool).options, manager.config.dialectOptions);
+  requireSettings(originalOf(pool).options, manager.config.dialectOptions);
   keepTimeout(pool, manager.config.pool.acquire);
   prepareConnections(pool, (client) => prepareForSequelize(db, client));
   const types = { getTypeParser: manager.getTypeParser.bind(manager) };
@@ -181,7 +181,7 @@ function typeOrmOptions(pool) {
   });
   /** @param {import('pg').PoolConfig} [config] */
   function Pool(config) {
-    requireIsolation(originalOf(pool).options, config);
+    requireSettings(originalOf(pool).options, config);
     keepTimeout(pool, config?.connectionTimeoutMillis);
     return sharedPool;
   }
@@ -199,7 +199,7 @@ function mikroOrmOptions(pool, options = {}) {
   const { driverOptions, schemaGenerator } = options;
   const original = originalOf(pool);
   const onPoolCreated = (/** @type {Pool} */ own) => {
-    requireIsolation(original.options, own.options);
+    requireSettings(original.options, own.options);
     keepTimeout(pool, own.options.connectionTimeoutMillis);
     const connect = async () => withTypes(await pool.connect(), own.options.types);
     Object.assign(own, { connect });

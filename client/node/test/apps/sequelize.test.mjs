@@ -116,6 +116,10 @@ test('connectSequelize() refuses anything but Sequelize on PostgreSQL', () => {
   );
 });
 
+test('Sequelize is refused if it would lose its TLS', () => {
+  assert.throws(() => make({ dialectOptions: { ssl: { require: true } } }), /pg-idempotency.*TLS/);
+});
+
 test('Sequelize keeps the isolation level of its settings, or is refused', async () => {
   const dialectOptions = { options: '-c default_transaction_isolation=serializable' };
   assert.throws(() => make({ dialectOptions }), /pg-idempotency.*level serializable/);

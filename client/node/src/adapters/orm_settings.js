@@ -1,8 +1,9 @@
 'use strict';
 // An ORM on our pool never opens its own connections, so its connection settings have no effect.
-// A lost isolation level would give wrong results without any error, so we refuse that.
+// Two of those would be lost without any error, so we refuse to lose them: an isolation level,
+// which gives wrong results, and TLS, which sends everything in plain text.
 
-/** @typedef {{ connectionString?: string, options?: string }} Settings of a connection of pg */
+/** @typedef {import('pg').ClientConfig} Settings of a connection */
 
 // From weak to strict. PostgreSQL has no level below read committed.
 const LEVELS = ['read committed', 'repeatable read', 'serializable'];
@@ -38,4 +39,37 @@ function requireIsolation(ofPool, ofOrm) {
   );
 }
 
-module.exports = { requireIsolation };
+/**
+ * Whether pg would ask for TLS. A Client reads that from its URL, its option and the environment,
+ * and does not connect by itself.
+ * @param {Settings | undefined} settings
+ */
+function usesTls({ connectionString, ssl } = {}) {
+  const { Client } = require('pg');
+  return Boolean(new Client({ connectionString, ssl }).ssl);
+}
+
+/**
+ * Throws if the ORM's connections would have had TLS, and the pool's have not.
+ * @param {Settings} ofPool
+ * @param {Settings | undefined} ofOrm
+ */
+function requireTls(ofPool, ofOrm) {
+  if (!usesTls(ofOrm) || usesTls(ofPool)) return;
+  throw new TypeError(
+    "pg-idempotency: your ORM's connection settings ask for TLS, which its new pool lacks. Copy " +
+      'their "ssl" to the pg.Pool. If the pool needs no TLS, remove it from the ORM instead.',
+  );
+}
+
+/**
+ * Throws if the pool is less strict than the ORM's own connections would have been.
+ * @param {Settings} ofPool
+ * @param {Settings | undefined} ofOrm
+ */
+function requireSettings(ofPool, ofOrm) {
+  requireIsolation(ofPool, ofOrm);
+  requireTls(ofPool, ofOrm);
+}
+
+module.exports = { requireSettings };
