@@ -67,7 +67,7 @@ store() { # ACTION RESPONSE BODY
 }
 forgets_a_stored_secret() {
   store 'POST /projects/7/tokens' '{"status": 303, "headers": {"Location": "/?token=a"}, "has_effect": true}' '' &&
-    is 'POST /projects/7/tokens' postgres "SELECT action FROM idempotency.idempotency_keys WHERE action LIKE '%tokens'" &&
+    is 'POST /projects/7/tokens' postgres "$(example packages-covered-actions)" &&
     run_example packages-forget-secrets postgres &&
     is '409|one_time_secret' postgres "SELECT status, convert_from(body, 'UTF8')::json ->> 'reason' FROM $(open_call 'POST /projects/7/tokens')"
 }

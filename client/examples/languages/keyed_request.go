@@ -1,6 +1,6 @@
 // Idempotency-Key for Go with a pool of pgx 5. Copy this file.
 //
-// The function reserves the request's key, runs your handler and stores the response in one
+// The function claims the request's key, runs your handler and stores the response in one
 // transaction, so a failed request is safe to retry. Set up the database and your service's search
 // path as docs/install.md says. Call the function only for a request with a key, because it runs
 // the handler again after a conflict or a lost connection. Pass:

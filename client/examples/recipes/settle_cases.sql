@@ -14,7 +14,7 @@
 -- Then adapt the two statements below, and run them one at a time in the same session.
 
 -- Lists the cases of the route. With tenants, or with UUIDs as user ids, adapt the join to the way
--- in which docs/protocol.md derives a principal.
+-- in which docs/formats.md derives a principal.
 CREATE TEMP TABLE cases AS
 SELECT c.*, users.id AS user_id,
   idempotency.idempotency_key(c.principal_id::text, c.key::text, 'payment') AS request_key

@@ -157,7 +157,7 @@ def owner_needs_neither_schedule_in_database_nor_a_history_nor_a_key(shop: Shop)
 def init_script_of_the_image_needs_neither_tcp_nor_a_password(shop: Shop) -> None:
     dockerfile = (ROOT / "Dockerfile").read_text().replace("\\\n", "")
     assert re.findall(r"(?m)^FROM \S+(.*)", dockerfile) == [" AS production"]
-    assert "initdb.d" not in dockerfile  # a restore has to find an empty database
+    assert not re.search(r"(?m)^[^#\n]*initdb\.d", dockerfile)  # a restore needs an empty database
     [settings] = re.findall(r"(?m)^RUN (.*)>>\S+/postgresql.conf.sample$", dockerfile)
     on_server(shop, f"{settings} >>data/postgresql.conf")
     configure(shop, "listen_addresses ''")
