@@ -2274,8 +2274,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_prolong_cases(interval) IS
 'Keeps each open case, and the stored redirects that led to it, for at least `ttl` from now. '
 'Returns the number of cases, which expire only if `unknown_outcome_ttl` is set. A stored 307 or '
 '308 otherwise expires with its ttl, or after a day if that is longer, and a later retry of its '
-'URL runs again. Reads the whole '
-'table. Example: SELECT idempotency_prolong_cases(''30 days'');';
+'URL runs again. Reads the whole table. '
+'Example: SELECT idempotency_prolong_cases(''30 days'');';
 -- Lists and counts the requests in steps that have finished a step, but have no response yet. A
 -- retry can finish such a request, so it is no open case. But if no retry comes, its card may be
 -- charged without a payment to show for it.

@@ -148,7 +148,7 @@ paste_sentence() { # PLACE CODE
 
 # These need another server than the one that the page has made by then, so the tests of the set-up run them.
 is_an_alternative() { # FILE
-  grep -qE '^(migrations/migrate setup |pg_restore |idempotency-doctor |GRANT USAGE ON SCHEMA cron )' "$1"
+  grep -qE '^(migrations/migrate setup |  pg_restore |idempotency-doctor |GRANT USAGE ON SCHEMA cron )' "$1"
 }
 calls_a_tool() { grep -q '^\$ idempotency-verify' "$1"; } # FILE: the suite of that tool types it
 

@@ -238,6 +238,14 @@ def test_forced_row_level_security_needs_a_backup_role(
     assert service.order(shop) == "replay"
 
 
+def test_restore_leaves_an_existing_database_alone(shop: Shop, service: Service) -> None:
+    set_up(shop, "extension")
+    assert service.order(shop) == "201"
+    shop.shell(SUPERUSER, example("production-dump"))
+    shop.shell(SUPERUSER, example("production-restore"), status=1)
+    assert shop.psql("shop_app", "SELECT count(*) FROM orders") == "1"
+
+
 def test_owner_can_dump_partitions(shop: Shop, service: Service) -> None:
     set_up(shop, "extension")
     assert service.order(shop) == "201"
