@@ -145,8 +145,7 @@ class AtBegin : public StageTest {
 protected:
     AtBegin() {
         // The tests install into public.
-        database.value(
-            std::regex_replace(read_manual("example row-level-security"), std::regex("idempotency\\."), ""));
+        database.value(std::regex_replace(read_manual("example row-level-security"), std::regex("idempotency\\."), ""));
         database.value("CREATE ROLE " + database.name() + " LOGIN; GRANT ALL ON effects TO " + database.name());
         database.value("SELECT idempotency_grant('" + database.name() + "')");
         options.at_begin = [](idempotency::Transaction& transaction, const idempotency::Actor& by) {
