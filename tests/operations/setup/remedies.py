@@ -28,7 +28,9 @@ class Fault(NamedTuple):
 
 
 def typed(label: str) -> str:
-    return f"$ {example(label).strip()}\n"
+    """The example's command behind a prompt, in one line and without its comment."""
+    lines = [line.partition("  # ")[0].strip() for line in example(label).splitlines()]
+    return f"$ {' '.join(lines)}\n"
 
 
 def as_role(role: str, statement: str) -> str:
