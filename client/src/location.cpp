@@ -1,7 +1,6 @@
 // Reads the member "id" of a JSON body, and escapes it for a URL.
 #include "location.hpp"
 
-#include <format>
 #include <string>
 #include <string_view>
 
@@ -14,10 +13,15 @@ namespace {
 /// Keeps only the unreserved characters of RFC 3986, so that an id cannot add a segment, a query or a header.
 std::string percent_encoded(std::string_view text) {
     constexpr std::string_view unreserved = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~";
+    constexpr std::string_view digits = "0123456789ABCDEF";
     std::string encoded;
-    for (const char byte : text) {
-        encoded +=
-            unreserved.contains(byte) ? std::string(1, byte) : std::format("%{:02X}", static_cast<unsigned char>(byte));
+    for (const char character : text) {
+        const auto byte = static_cast<unsigned char>(character);
+        if (unreserved.contains(character)) {
+            encoded += character;
+        } else {
+            encoded += {'%', digits[byte / 16], digits[byte % 16]};
+        }
     }
     return encoded;
 }
