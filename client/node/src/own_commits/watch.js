@@ -35,7 +35,10 @@ const HAS_WRITTEN = `CASE
     SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
 END`;
 const ASK_IF_WRITTEN = `SELECT WHERE ${HAS_WRITTEN}`;
-const UNDO_MARK_AND_ASK = `ROLLBACK TO idempotency_mark; ${ASK_IF_WRITTEN}`;
+const UNDO_MARK = 'ROLLBACK TO idempotency_mark';
+// Once PostgreSQL has decided that a SERIALIZABLE transaction must fail, it refuses each read of a
+// table that is no catalog. Every database has this table, and every role may read it.
+const FAIL_IF_DOOMED = 'SELECT FROM information_schema.sql_sizing LIMIT 1';
 // A transaction gets its id with its first write, and no such id is a valid UUID. A read-only
 // transaction would not do, because a function can catch the refusal and go on without its write.
 const FAIL_IF_WRITTEN = {
@@ -48,6 +51,7 @@ const LACKS_CITUS = "SELECT WHERE pg_catalog.to_regclass('pg_catalog.pg_dist_obj
 // The answer to "SELECT WHERE" is its command tag, which no type parser of the application changes.
 const YES = 'SELECT 1';
 const KEY_NOT_FOUND = 'IK008';
+const SERIALIZATION_FAILURE = '40001';
 const INVALID_TEXT = '22P02';
 
 const ignore = () => {};
@@ -294,7 +298,10 @@ class WatchedClient {
    * @param {any} errorOfMark
    */
   async #commitWithOutsideMark(attempt, errorOfMark) {
-    const { tags, error } = await this.#wire.run([UNDO_MARK_AND_ASK]);
+    // An outside mark before a commit that cannot succeed would refuse the retry for nothing.
+    const check = errorOfMark.code === SERIALIZATION_FAILURE ? [FAIL_IF_DOOMED] : [];
+    const recovery = [UNDO_MARK, ...check, ASK_IF_WRITTEN].join('; ');
+    const { tags, error } = await this.#wire.run([recovery]);
     if (error) return this.#rollBackAndThrow(errorOfMark);
     if (tags.at(-1) === YES || this.#hasNotified) {
       // This transaction may have deleted the key with its user, and another would wait for

@@ -7,7 +7,7 @@ from client import Response
 from proxy import FORBIDDEN, LOSE_END
 from rules import rule
 from script import ALWAYS, GATE, HTML, KILL_SESSION, ORDER, RANDOM, THROW
-from script import action, failure, hook, in_attempts, notice, script, sql, write
+from script import action, commit, failure, hook, in_attempts, insert, notice, script, sql, write
 from trial import POOL_SIZE, Failure, Trial
 from trial import expect, expect_fresh, expect_problem, expect_replay, new_key
 
@@ -160,6 +160,21 @@ def own_exception_before_a_write_frees_the_key(t: Trial) -> None:
 def own_handler_does_not_run_again_after_a_conflict(t: Trial) -> None:
     expect_failure(t.post(script(write(), sql(in_attempts(1, failure("40001")))), OWN))
     expect_outcome_unknown(t, "order")
+
+
+@rule("own_commits", "watching", "transactions")
+def own_serialization_failure_at_the_commit_frees_the_key(t: Trial) -> None:
+    """The mark is the first statement to learn that the handler's transaction cannot commit."""
+    serializable = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"
+    read = "SELECT count(*) FROM conformance.effects"
+    with t.closed_gate():
+        call = t.start(script(commit(sql(serializable), sql(read), write(), GATE)), OWN)
+        t.wait_at_gate()
+        for statement in serializable, read, insert("rival"):
+            t.rival.execute(statement)
+        t.rival.commit()
+    expect_failure(call.response())
+    expect_retry_runs(t, "rival")
 
 
 @rule("own_commits")

@@ -22,9 +22,13 @@ class PgIdempotency
             false, true, '')::text <> ''
         END
       SQL
+      # Once PostgreSQL has decided that a SERIALIZABLE transaction must fail, it refuses each read
+      # of a table that is no catalog. Every database has this table, and every role may read it.
+      FAIL_IF_DOOMED = 'SELECT FROM information_schema.sql_sizing LIMIT 1'.freeze
       SERVER_VERSION_MIN = 100_000 # for txid_current_if_assigned
       MARK_POSITION = 2
       KEY_NOT_FOUND = 'IK008'.freeze
+      SERIALIZATION_FAILURE = '40001'.freeze
       NOT_PREPARED = '26000'.freeze
       BRIEFLY = '200ms'.freeze
 
@@ -96,10 +100,13 @@ class PgIdempotency
 
       # Marks on another connection, because the mark can fail in the handler's transaction for a
       # missing privilege, a read-only transaction, a serialization failure or a snapshot from
-      # before the claim.
+      # before the claim. But such a mark before a commit that cannot succeed would refuse the retry
+      # for nothing.
       def after_failed_mark(result, text)
-        if true?(@driver.run("ROLLBACK TO #{SAVEPOINT}", HAS_WRITTEN))
-          if result.error_field(PG::PG_DIAG_SQLSTATE) == KEY_NOT_FOUND
+        sqlstate = result.error_field(PG::PG_DIAG_SQLSTATE)
+        check = sqlstate == SERIALIZATION_FAILURE ? [FAIL_IF_DOOMED] : []
+        if true?(@driver.run("ROLLBACK TO #{SAVEPOINT}", *check, HAS_WRITTEN))
+          if sqlstate == KEY_NOT_FOUND
             mark_briefly(result)
           else
             @attempt.mark

@@ -66,7 +66,11 @@ private:
         // The transaction may have deleted the key together with its user. Then it holds the lock that the spare
         // connection needs.
         const bool may_hold_key = replies_.sqlstate == "IK008";
+        const bool may_be_doomed = replies_.sqlstate == "40001";
         const bool has_written = send(attempt().sql().recover)[0][0].as<bool>();
+        if (may_be_doomed) {
+            fail_if_doomed();
+        }
         if (!has_written && !watched_.has_notified()) {
             return;
         }
@@ -78,6 +82,18 @@ private:
                 throw pqxx::sql_error(refusal.what(), "COMMIT", "IK008");
             }
             throw pqxx::sql_error(error.what(), "COMMIT", error.sqlstate().c_str());
+        }
+    }
+
+    /// A mark before a commit that cannot succeed would refuse the retry for nothing. Once PostgreSQL has decided that a
+    /// SERIALIZABLE transaction must fail, it refuses each read of a table that is no catalog. Every database has this
+    /// table, and every role may read it.
+    void fail_if_doomed() {
+        try {
+            send("SELECT FROM information_schema.sql_sizing LIMIT 1");
+        } catch (const pqxx::sql_error&) {
+            attempt().note_error(replies_.sqlstate);
+            throw;
         }
     }
 
