@@ -25,6 +25,14 @@ sed -i -e "/^SELECT idempotency.idempotency_install/{n;s/.*/$(tests/support/manu
   -e "/^migrations.migrate portable .*shop_owner/a $grant" -e 's/ IN ROLE idempotency_worker//' \
   -e "/^ *'umask 077; cd/a psql shop -c \"$(tests/support/manual.py example setup-cron-owner)\"" "$tree/docs/operating.md"
 
+# Further upgrade steps: responses keep the handler's bytes, and Python is newer than Debian's.
+spaced='{"sku": "\(.-.\)", "quantity": \(.\)}'
+sed -i "s/^$spaced$/{\"sku\":\"\1\",\"quantity\":\2}/" "$tree"/{docs/stage.md,client/{node,ruby}/README.md}
+flask="s/^$spaced$/{\"quantity\":\2,\"sku\":\"\1\"}/"
+sed -i "$flask" "$tree/client/python/README.md"
+export flask
+sed -i -e 's|/usr/bin/python3|python3|' -e 's/example start-requests |/& sed "$flask" |/' "$tree/tests/docs/examples.sh"
+
 first_screens() (
   cd "$tree"
   . tests/docs/first_screen.sh

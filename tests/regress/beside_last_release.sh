@@ -16,6 +16,8 @@ for installation in extension portable; do
   sql "$conninfo" "CREATE DATABASE $installation"
   "$old/migrations/migrate" "${installation/extension/up}" "$before" >/dev/null
   migrations/migrate "${installation/extension/up}" "$after" >/dev/null
+  # The changelog's upgrade step, without which an open case does not expire as it did.
+  sql "$after" "SELECT idempotency_configure('unknown_outcome_ttl', '1d')" >/dev/null
   test_that "${installation}_stores_and_sends_responses_as_the_last_release_does" \
     python3 tests/regress/random_responses.py "$before" "$after" "$@"
 done
