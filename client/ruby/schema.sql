@@ -7231,7 +7231,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_end_attempt(
   regclass, jsonb, jsonb, text, boolean, boolean) IS
 'Internal: decides what becomes of the key of an attempt with own commits.';
 -- What handle_once in C++, Go and Java calls before and after its callback: the two statements of
--- docs/formats.md, under the principal of messages, which the first message adds.
+-- docs/external.md, under the principal of messages, which the first message adds.
 --
 -- None of these functions sets search_path, because the application's triggers on our tables may
 -- need the caller's. So the names of functions are qualified.

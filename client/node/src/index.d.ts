@@ -458,8 +458,9 @@ export interface Rules {
    *   seconds for that. Later queries wait for the commit, and fail if it fails.
    * - A client that earlier middleware has borrowed is outside of the transaction, and a burst of
    *   such requests can deadlock the pool. Keep own commits there.
-   * - If no connection is free within connectionTimeoutMillis, the request gets a 503. A GraphQL
-   *   response that reports a deadlock or a timeout becomes a 5xx too.
+   * - If no connection is free within connectionTimeoutMillis, the request gets a 503.
+   * - A GraphQL response that reports a deadlock or a timeout keeps its 200, and is stored only if
+   *   the request has also written.
    * - A timeout rolls the request back, and its later queries fail. We assume a timeout for any 408
    *   or 504, for a 5xx from a timer or from earlier middleware, and (except in NestJS) for an
    *   error with the status 503. So use 408 or 504 for your own timeouts. A timeout outside of

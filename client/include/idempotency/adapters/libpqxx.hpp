@@ -175,7 +175,7 @@ struct Options {
 /// - A mark that is not part of a commit uses one further connection per Database, which is opened with the parameters
 ///   of your connections. Its login role needs USAGE on the schema of our functions.
 ///
-/// **Costs**, besides the round trips in docs/benchmarks.md:
+/// **Costs**, besides the round trips in tests/bench/results/times.txt:
 /// - A Work that changes one of Options::local_settings or holds an advisory lock adds one round trip. A successful
 ///   request that has used a pqxx::nontransaction adds one, or up to three if the nontransaction has changed the role.
 /// - A libpq before version 14 has no pipelines, so a new key takes 9 round trips instead of 4.
