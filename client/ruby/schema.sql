@@ -3058,7 +3058,7 @@ DECLARE
   ending @extschema@.idempotency_ending;
   has_effect boolean;
   is_page boolean;
-  reports_failure boolean;
+  needs_effect boolean;
   concerns_drafts boolean;
   earlier_principal text := current_setting('app.principal', true);
   ignored text;
@@ -3150,9 +3150,11 @@ BEGIN
     END IF;
   ELSIF opened ?| '{is_form,existing_handler}' AND NOT opened ? 'has_steps' THEN
     is_page := status >= 300 OR @extschema@.idempotency_is_page(given);
-    -- GraphQL, for one, reports an error with a 200.
-    reports_failure :=
-      opened ? 'existing_handler' AND @extschema@.idempotency_has_temporary_error(response);
+    -- These successes are stored only if we have seen their effect. GraphQL reports a temporary
+    -- error with a 200. And the only effect of a page may be a cookie, which its replay would lack.
+    needs_effect := opened ? 'existing_handler' AND (
+      is_page AND response @> '{"loses_cookie": true}'
+      OR @extschema@.idempotency_has_temporary_error(response));
     concerns_drafts := opened ? 'replaced_draft'
       OR opened ? 'existing_handler' AND is_page
       OR opened ? 'is_form' AND status < 300;
@@ -3160,12 +3162,12 @@ BEGIN
     -- call would always return true. idempotency_end makes that call for the page of a handler that
     -- was written for keys. Most redirects follow a write, so they are spared the slower test,
     -- without which a write that was rolled back counts too.
-    IF reports_failure
+    IF needs_effect
       OR concerns_drafts AND (NOT is_page OR opened ?| '{replaced_draft,existing_handler}')
     THEN
       has_effect := response @> '{"has_effect": true}'
         OR @extschema@.idempotency_has_run_command(principal, id) AND (
-          status >= 300 AND NOT opened ? 'replaced_draft' AND NOT reports_failure
+          status >= 300 AND NOT opened ? 'replaced_draft' AND NOT needs_effect
           OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'::regclass));
     END IF;
   END IF;
@@ -3184,7 +3186,7 @@ BEGIN
     PERFORM @extschema@.idempotency_store_cookies(
       '@extschema@.idempotency_keys'::regclass, principal, id, ending.headers, response);
   END IF;
-  IF reports_failure AND NOT has_effect THEN
+  IF needs_effect AND NOT has_effect THEN
     DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
     ending.new_body := NULL;
   END IF;
@@ -3228,6 +3230,7 @@ BEGIN
     "has_effect": "true or false",
     "temporary": "true or false",
     "final": "true or false",
+    "loses_cookie": "true or false",
     "incomplete": "true or false",
     "marked": "true or false",
     "single_commit": "true or false",
@@ -7079,8 +7082,9 @@ BEGIN
     reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
     change := 'keep_unmarked';
 
+  -- The only effect of a page may be a cookie, which its replay would lack.
   ELSIF can_be_stored AND (kind = 'success'
-    OR kind = 'page' AND claim ? 'existing_handler'
+    OR kind = 'page' AND claim ? 'existing_handler' AND NOT response @> '{"loses_cookie": true}'
     OR kind = 'final_error' AND NOT claim ? 'is_form')
   THEN
     reply := 'store';

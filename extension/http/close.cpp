@@ -26,10 +26,10 @@ namespace {
 using enum Members::Kind;
 
 constexpr Members::Known response_members[] = {
-    {"status", number},      {"headers", object},     {"sqlstates", strings},  {"undone", boolean},
-    {"secret", boolean},     {"resource_id", string}, {"has_effect", boolean}, {"temporary", boolean},
-    {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean},
-    {"final", boolean}};
+    {"status", number},      {"headers", object},      {"sqlstates", strings},  {"undone", boolean},
+    {"secret", boolean},     {"resource_id", string},  {"has_effect", boolean}, {"temporary", boolean},
+    {"incomplete", boolean}, {"cookies", strings},     {"marked", boolean},     {"single_commit", boolean},
+    {"final", boolean},      {"loses_cookie", boolean}};
 
 /// Whether the SQLSTATE is a conflict with another transaction, after which a new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {
@@ -163,8 +163,7 @@ public:
         const std::vector<std::string_view> sqlstates = response_.strings("sqlstates");
         if (given.succeeds()) {
             require_effect();
-            given.reports_failure = given.is_of_existing_handler && std::ranges::any_of(sqlstates, is_temporary) &&
-                                    !given.has_effect && !has_written();
+            given.frees_key = needs_effect(given, sqlstates) && !given.has_effect && !has_written();
             return store(given);
         }
         if (std::ranges::any_of(sqlstates, is_conflict)) {
@@ -196,6 +195,14 @@ public:
     }
 
 private:
+    /// Whether the success of an existing handler is stored only if we have seen its effect. GraphQL reports a
+    /// temporary error with a 200. And the only effect of a page may be a cookie, which its replay would lack.
+    [[nodiscard]] bool needs_effect(const HandlerResponse& given,
+                                    const std::vector<std::string_view>& sqlstates) const {
+        const bool is_page_with_cookie = response_.boolean("loses_cookie") && (given.is_redirect || given.is_page());
+        return given.is_of_existing_handler && (is_page_with_cookie || std::ranges::any_of(sqlstates, is_temporary));
+    }
+
     [[nodiscard]] Next store(const HandlerResponse& given) const {
         // form_success() asks whether the handler has written, so it has to run before end_request() writes the row.
         const std::optional<labels::FormSuccess> form = form_success(given);

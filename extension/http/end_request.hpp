@@ -25,8 +25,7 @@ struct HandlerResponse {
     /// Whether the handler was not written for a key, so that it may have an effect that we cannot see, such as an
     /// email.
     bool is_of_existing_handler = false;
-    /// Set for a success that follows a temporary error and has no effect. GraphQL reports errors in that way.
-    bool reports_failure = false;
+    bool frees_key = false;  ///< set for a success without an effect that a retry must not get
     std::optional<Uuid> resource_id;
     std::string_view location;   ///< the template for the Location of a 201, such as /orders/{resource_id}
     std::optional<Datum> claim;  ///< jsonb, if the response comes from idempotency_close

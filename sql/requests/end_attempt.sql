@@ -166,8 +166,9 @@ BEGIN
     reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
     change := 'keep_unmarked';
 
+  -- The only effect of a page may be a cookie, which its replay would lack.
   ELSIF can_be_stored AND (kind = 'success'
-    OR kind = 'page' AND claim ? 'existing_handler'
+    OR kind = 'page' AND claim ? 'existing_handler' AND NOT response @> '{"loses_cookie": true}'
     OR kind = 'final_error' AND NOT claim ? 'is_form')
   THEN
     reply := 'store';

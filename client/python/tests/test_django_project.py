@@ -47,6 +47,18 @@ def test_double_click_changes_the_session_once(service, client):
     assert client.session["items"] == 1
 
 
+def test_second_click_changes_a_session_whose_first_cookie_was_lost(service):
+    service.handle(lambda context: add_to_cart(context) or CART)
+    form = {"idempotency_key": new_key()}
+    middleware = {"prepend": "django.contrib.sessions.middleware.SessionMiddleware"}
+    engine = "django.contrib.sessions.backends.signed_cookies"
+    with django.test.modify_settings(MIDDLEWARE=middleware):
+        with django.test.override_settings(SESSION_ENGINE=engine):
+            for browser in django.test.Client(), django.test.Client():
+                assert browser.post(f"{service.path}/a", form).status_code == 303
+                assert browser.session.get("items") == 1
+
+
 def test_retry_after_a_conflict_gets_the_session_as_it_was(service, client):
     @service.handle
     def handler(context):

@@ -32,6 +32,21 @@ class BrowserTest < RequestTest
     assert_equal ['Saved. 1 yes', %w[a]], [thanks.body, items]
   end
 
+  def test_a_second_click_changes_the_session_if_the_first_response_is_lost
+    form = { idempotency_key: new_key }
+    2.times do
+      @browser.reset!
+      visit(:post, params: form) { redirect_to '/cart' if (session[:cart] = 'A-1') }
+    end
+    assert_equal 'A-1', visit(:get) { render plain: session[:cart] }.body
+  end
+
+  def test_a_flash_does_not_let_a_handler_without_a_write_run_again
+    form = { idempotency_key: new_key }
+    responses = Array.new(2) { visit(:post, params: form) { redirect_to '/', notice: 'Sent.' } }
+    assert_equal([nil, 'true'], responses.map { |response| response['Idempotent-Replay'] })
+  end
+
   def test_a_503_after_a_conflict_has_no_session_flash_or_cookie_of_the_handler
     visit(:get) { session[:visits] = flash[:alert] = 1 }
     visit(:post, params: { idempotency_key: new_key }) do

@@ -35,6 +35,23 @@ def page_without_a_write_is_replayed_until_it_is_corrected(t: Trial, route: str)
         expect(t.take_effects(), ["order"], "effects")
 
 
+@rule_for_both("existing_handler", "watching")
+def page_whose_only_effect_is_a_cookie_runs_again(t: Trial, route: str) -> None:
+    """A replay would lack the cookie, and so lose what the customer has put into the cart."""
+    cookie = ("Set-Cookie", "cart=A-1")
+    for status, headers in (200, [*HTML, cookie]), (303, [("Location", "/cart"), cookie]):
+        t.key = new_key()
+        for _ in range(2):
+            handler = script(RANDOM, status=status, headers=headers, body=b"<p>Added")
+            expect_fresh(t.post(handler, route), status)
+
+        t.key = new_key()
+        handler = script(write(), status=status, headers=headers, body=b"<p>Added")
+        expect_fresh(t.post(handler, route), status)
+        expect(t.post(handler, route).is_replay, True, "a replay after a write")
+        expect(t.take_effects(), ["order"], "effects")
+
+
 @rule_for_both("existing_handler", "watching", "form_keys")
 def corrected_form_without_a_write_is_replayed(t: Trial, route: str) -> None:
     def submit(address: str, handler: str) -> Response:

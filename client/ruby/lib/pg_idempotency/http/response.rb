@@ -129,6 +129,9 @@ class PgIdempotency
     # The values of Set-Cookie that a retry gets.
     attr_writer :cookies
 
+    # Whether the handler has set a cookie that a retry would not get.
+    attr_writer :loses_cookie
+
     # Whether the server has said that no retry will get this response.
     attr_accessor :not_stored
 
@@ -142,6 +145,7 @@ class PgIdempotency
       @temporary = false
       @incomplete = false
       @cookies = []
+      @loses_cookie = false
       @not_stored = false
     end
 
@@ -180,7 +184,8 @@ class PgIdempotency
               else
                 { headers: stand_ins(action), resource_id: (resource_id if small_json?) }
               end
-      flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete }
+      flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete,
+                loses_cookie: @loses_cookie }
       facts.merge(flags.select { |_name, is_set| is_set }, { status: status }).compact
     end
 

@@ -19,7 +19,8 @@ record Outcome(
     boolean isSecret,
     Map<String, String> headers,
     byte[] body,
-    String resourceId) {
+    String resourceId,
+    boolean losesCookie) {
   private static final int LONGEST_JSON = 1 << 20;
   // These headers belong to one connection, one browser or one request.
   private static final Pattern NOT_REPLAYED =
@@ -37,11 +38,16 @@ record Outcome(
 
   Outcome(
       int status, boolean isTemporary, boolean isSecret, Map<String, String> headers, byte[] body) {
-    this(status, isTemporary, isSecret, headers, body, null);
+    this(status, isTemporary, isSecret, headers, body, null, false);
   }
 
   Outcome with(Map<String, String> otherHeaders, byte[] otherBody, String id) {
-    return new Outcome(status, isTemporary, isSecret, otherHeaders, otherBody, id);
+    return new Outcome(status, isTemporary, isSecret, otherHeaders, otherBody, id, losesCookie);
+  }
+
+  /** For a handler that has set a cookie, which a replay would lack. */
+  Outcome losingCookie() {
+    return new Outcome(status, isTemporary, isSecret, headers, body, resourceId, true);
   }
 
   /** A 408 counts, because the handler may still write after a timeout. */
@@ -99,6 +105,9 @@ record Outcome(
     members.put("temporary", isTemporary);
     members.put("secret", isSecret);
     members.put("incomplete", body == null && !isSecret);
+    if (losesCookie) {
+      members.put("loses_cookie", true);
+    }
     if (resourceId != null) {
       members.put("resource_id", resourceId);
     }
