@@ -302,8 +302,7 @@ func endingOf(response recording, rules Rules, hasReturned bool, sealed *sealedR
 	if response.status < 400 && response.serverError != 0 {
 		return ending{Status: response.serverError}
 	}
-	_, losesCookie := response.droppedCookie()
-	end := ending{Status: response.status, LosesCookie: losesCookie}
+	end := ending{Status: response.status}
 	end.Temporary = end.Status >= 400 && slices.Contains(rules.TemporaryStatuses, end.Status)
 	switch {
 	case response.isIncomplete:

@@ -117,14 +117,3 @@ func fromStoredText(text string) string {
 	}
 	return value.String()
 }
-
-// droppedCookie returns a cookie that a replay would lack. Earlier middleware sets its own cookies
-// for a replay too.
-func (response recording) droppedCookie() (cookie string, found bool) {
-	for _, cookie := range response.headers.Values("Set-Cookie") {
-		if !slices.Contains(response.earlierHeaders.Values("Set-Cookie"), cookie) {
-			return cookie, true
-		}
-	}
-	return "", false
-}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -69,10 +70,17 @@ func (once *AtMostOnce) logEarlySuccess(a *attempt, hasContextEnded bool) {
 	})
 }
 
+// logDroppedCookie ignores the cookies of earlier middleware, which sets them for a replay too.
 func (once *AtMostOnce) logDroppedCookie(r *http.Request, response recording) {
-	if cookie, found := response.droppedCookie(); found && once.routesWithCookie.add(r) {
-		once.reporterFor(r).warn(fmt.Sprintf(
-			"the handler set a cookie, and a replay lacks the cookie %.200q", nameOf(cookie)))
+	for _, cookie := range response.headers.Values("Set-Cookie") {
+		if slices.Contains(response.earlierHeaders.Values("Set-Cookie"), cookie) {
+			continue
+		}
+		if once.routesWithCookie.add(r) {
+			once.reporterFor(r).warn(fmt.Sprintf(
+				"the handler set a cookie, and a replay lacks the cookie %.200q", nameOf(cookie)))
+		}
+		return
 	}
 }
 

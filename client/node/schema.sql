@@ -3058,7 +3058,7 @@ DECLARE
   ending @extschema@.idempotency_ending;
   has_effect boolean;
   is_page boolean;
-  needs_effect boolean;
+  reports_failure boolean;
   concerns_drafts boolean;
   earlier_principal text := current_setting('app.principal', true);
   ignored text;
@@ -3150,33 +3150,23 @@ BEGIN
     END IF;
   ELSIF opened ?| '{is_form,existing_handler}' AND NOT opened ? 'has_steps' THEN
     is_page := status >= 300 OR @extschema@.idempotency_is_page(given);
-    -- These successes are stored only if we have seen their effect. GraphQL reports a temporary
-    -- error with a 200. And the only effect of a page may be a cookie, which its replay would lack.
-    needs_effect := opened ? 'existing_handler' AND (
-      is_page AND response @> '{"loses_cookie": true}'
-      OR @extschema@.idempotency_has_temporary_error(response));
-    concerns_drafts := opened ? 'replaced_draft'
-      OR opened ? 'existing_handler' AND is_page
-      OR opened ? 'is_form' AND status < 300;
+    -- GraphQL, for one, reports an error with a 200.
+    reports_failure :=
+      opened ? 'existing_handler' AND @extschema@.idempotency_has_temporary_error(response);
+    concerns_drafts := opened ? 'replaced_draft' OR opened ? 'is_form' AND status < 300;
     -- Call idempotency_has_run_command only once: the function updates the key's row, so a second
-    -- call would always return true. idempotency_end makes that call for the page of a handler that
-    -- was written for keys. Most redirects follow a write, so they are spared the slower test,
-    -- without which a write that was rolled back counts too.
-    IF needs_effect
-      OR concerns_drafts AND (NOT is_page OR opened ?| '{replaced_draft,existing_handler}')
-    THEN
+    -- call would always return true. idempotency_end makes that call for a page or a redirect,
+    -- unless we pass it the answer in has_effect.
+    IF reports_failure OR concerns_drafts AND (NOT is_page OR opened ? 'replaced_draft') THEN
       has_effect := response @> '{"has_effect": true}'
-        OR @extschema@.idempotency_has_run_command(principal, id) AND (
-          status >= 300 AND NOT opened ? 'replaced_draft' AND NOT needs_effect
-          OR @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'::regclass));
+        OR @extschema@.idempotency_has_run_command(principal, id)
+          AND @extschema@.idempotency_may_have_written('@extschema@.idempotency_keys'::regclass);
     END IF;
   END IF;
 
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
-    -- An existing handler may have an effect that we cannot see, such as an email.
-    has_effect IS TRUE OR opened ?| '{has_steps,existing_handler}'
-      OR response @> '{"has_effect": true}',
+    has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
     resource_id, opened ->> 'location', NULL::timestamptz, opened);
   IF NOT ending.stored THEN
     RETURN ('send', NULL, NULL, NULL, NULL)::@extschema@.idempotency_next;
@@ -3186,7 +3176,7 @@ BEGIN
     PERFORM @extschema@.idempotency_store_cookies(
       '@extschema@.idempotency_keys'::regclass, principal, id, ending.headers, response);
   END IF;
-  IF needs_effect AND NOT has_effect THEN
+  IF reports_failure AND NOT has_effect THEN
     DELETE FROM @extschema@.idempotency_keys AS k WHERE k.principal_id = principal AND k.key = id;
     ending.new_body := NULL;
   END IF;
@@ -3230,7 +3220,6 @@ BEGIN
     "has_effect": "true or false",
     "temporary": "true or false",
     "final": "true or false",
-    "loses_cookie": "true or false",
     "incomplete": "true or false",
     "marked": "true or false",
     "single_commit": "true or false",
@@ -5399,9 +5388,7 @@ BEGIN
   ELSIF response ? 'cookies' THEN
     PERFORM @extschema@.idempotency_store_cookies(keys, principal, id, ending.headers, response);
   END IF;
-  IF is_success AND claim ?| '{is_form,replaced_draft}'
-    OR kind = 'page' AND claim ? 'existing_handler'
-  THEN
+  IF is_success AND claim ?| '{is_form,replaced_draft}' THEN
     PERFORM @extschema@.idempotency_end_form(keys, principal, id, status,
       claim ? 'by_script', has_mark OR response @> '{"has_effect": true}' OR claim ? 'has_steps',
       claim ->> 'replaced_draft');
@@ -6982,8 +6969,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_has_temporary_error(jsonb) IS
 -- idempotency_find_key. kind classifies the response, which matters if the handler had no effect:
 --
 --   success         a 2xx other than an HTML page, which is stored
---   page            an HTML page with a 2xx, or a redirect; stored only for an existing handler,
---                   which may have sent an email
+--   page            an HTML page with a 2xx, or a redirect, which is not stored. Its handler may
+--                   have rejected a form, or set a cookie that a replay would lack
 --   final_error     an error that is stored, unless the key comes from a form
 --   other           any other error, which is not stored
 --
@@ -7082,11 +7069,7 @@ BEGIN
     reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
     change := 'keep_unmarked';
 
-  -- The only effect of a page may be a cookie, which its replay would lack.
-  ELSIF can_be_stored AND (kind = 'success'
-    OR kind = 'page' AND claim ? 'existing_handler' AND NOT response @> '{"loses_cookie": true}'
-    OR kind = 'final_error' AND NOT claim ? 'is_form')
-  THEN
+  ELSIF can_be_stored AND (kind = 'success' OR kind = 'final_error' AND NOT claim ? 'is_form') THEN
     reply := 'store';
 
   ELSIF status < 400 OR claim ? 'replaced_draft' THEN

@@ -205,7 +205,6 @@ Query Call::close(const store::Installation& installation, const std::string& cl
     if (ending.is_incomplete) {
         return store::close(installation, claim, {response.status, {}, {}}, ending);
     }
-    ending.loses_cookie = store::dropped_cookie(operation, response).has_value();
     if (!sealed_ || ending.is_secret) {  // PostgreSQL never gets a one-time secret, so there is nothing to seal
         return store::close(installation, claim, response, ending);
     }

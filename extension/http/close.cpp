@@ -26,10 +26,10 @@ namespace {
 using enum Members::Kind;
 
 constexpr Members::Known response_members[] = {
-    {"status", number},      {"headers", object},      {"sqlstates", strings},  {"undone", boolean},
-    {"secret", boolean},     {"resource_id", string},  {"has_effect", boolean}, {"temporary", boolean},
-    {"incomplete", boolean}, {"cookies", strings},     {"marked", boolean},     {"single_commit", boolean},
-    {"final", boolean},      {"loses_cookie", boolean}};
+    {"status", number},      {"headers", object},     {"sqlstates", strings},  {"undone", boolean},
+    {"secret", boolean},     {"resource_id", string}, {"has_effect", boolean}, {"temporary", boolean},
+    {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean},
+    {"final", boolean}};
 
 /// Whether the SQLSTATE is a conflict with another transaction, after which a new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {
@@ -80,7 +80,6 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
     given.is_redirect = is_redirect(given.status, *given.headers);
     given.is_secret = response.boolean("secret");
     given.has_effect = response.boolean("has_effect") || claim.boolean("has_steps");
-    given.is_of_existing_handler = claim.boolean("existing_handler");
     given.resource_id = response.uuid("resource_id");
     if (!given.headers->contains("Location") || !given.is_secret) {
         given.location = claim.string("location").value_or("");
@@ -163,7 +162,8 @@ public:
         const std::vector<std::string_view> sqlstates = response_.strings("sqlstates");
         if (given.succeeds()) {
             require_effect();
-            given.frees_key = needs_effect(given, sqlstates) && !given.has_effect && !has_written();
+            given.reports_failure = claim_.boolean("existing_handler") &&
+                                    std::ranges::any_of(sqlstates, is_temporary) && !given.has_effect && !has_written();
             return store(given);
         }
         if (std::ranges::any_of(sqlstates, is_conflict)) {
@@ -195,14 +195,6 @@ public:
     }
 
 private:
-    /// Whether the success of an existing handler is stored only if we have seen its effect. GraphQL reports a
-    /// temporary error with a 200. And the only effect of a page may be a cookie, which its replay would lack.
-    [[nodiscard]] bool needs_effect(const HandlerResponse& given,
-                                    const std::vector<std::string_view>& sqlstates) const {
-        const bool is_page_with_cookie = response_.boolean("loses_cookie") && (given.is_redirect || given.is_page());
-        return given.is_of_existing_handler && (is_page_with_cookie || std::ranges::any_of(sqlstates, is_temporary));
-    }
-
     [[nodiscard]] Next store(const HandlerResponse& given) const {
         // form_success() asks whether the handler has written, so it has to run before end_request() writes the row.
         const std::optional<labels::FormSuccess> form = form_success(given);
@@ -225,10 +217,10 @@ private:
             return std::nullopt;
         }
         const std::optional<std::string_view> replaced_draft = claim_.string("replaced_draft");
-        // Most redirects follow a write, so they get the faster test, which also counts a write that was rolled back.
-        const bool has_effect = given.has_effect || (given.is_redirect && !replaced_draft
-                                                         ? effect::was_attempted(started_, schema_of(function_))
-                                                         : has_written());
+        if (given.is_redirect && !replaced_draft) {
+            return std::nullopt;
+        }
+        const bool has_effect = given.has_effect || has_written();
         return labels::FormSuccess{given.status, claim_.boolean("by_script"), has_effect, replaced_draft};
     }
 

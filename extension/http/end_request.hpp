@@ -22,10 +22,8 @@ struct HandlerResponse {
     bool has_effect = false;         ///< whether the handler had an effect outside of this transaction, such as a step
     bool is_final_anyway = false;    ///< set if idempotency_end_attempt says to store the response, whatever its status
     bool is_declared_final = false;  ///< whether the operation lists this status among its final errors
-    /// Whether the handler was not written for a key, so that it may have an effect that we cannot see, such as an
-    /// email.
-    bool is_of_existing_handler = false;
-    bool frees_key = false;  ///< set for a success without an effect that a retry must not get
+    /// Set for a success that follows a temporary error and has no effect. GraphQL reports errors in that way.
+    bool reports_failure = false;
     std::optional<Uuid> resource_id;
     std::string_view location;   ///< the template for the Location of a 201, such as /orders/{resource_id}
     std::optional<Datum> claim;  ///< jsonb, if the response comes from idempotency_close

@@ -74,8 +74,7 @@ bool concerns_drafts(const Members& claim, const HandlerResponse& given) {
     if (!given.succeeds() || claim.string("step_key")) {
         return false;
     }
-    return claim.boolean("is_form") || claim.string("replaced_draft") ||
-           (claim.boolean("existing_handler") && (given.is_redirect || given.is_page()));
+    return claim.boolean("is_form") || claim.string("replaced_draft");
 }
 
 void end_form(const char* schema, const Uuid& principal_id, const Uuid& key, const FormSuccess& success) {

@@ -66,8 +66,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_has_temporary_error(jsonb) IS
 -- idempotency_find_key. kind classifies the response, which matters if the handler had no effect:
 --
 --   success         a 2xx other than an HTML page, which is stored
---   page            an HTML page with a 2xx, or a redirect; stored only for an existing handler,
---                   which may have sent an email
+--   page            an HTML page with a 2xx, or a redirect, which is not stored. Its handler may
+--                   have rejected a form, or set a cookie that a replay would lack
 --   final_error     an error that is stored, unless the key comes from a form
 --   other           any other error, which is not stored
 --
@@ -166,11 +166,7 @@ BEGIN
     reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
     change := 'keep_unmarked';
 
-  -- The only effect of a page may be a cookie, which its replay would lack.
-  ELSIF can_be_stored AND (kind = 'success'
-    OR kind = 'page' AND claim ? 'existing_handler' AND NOT response @> '{"loses_cookie": true}'
-    OR kind = 'final_error' AND NOT claim ? 'is_form')
-  THEN
+  ELSIF can_be_stored AND (kind = 'success' OR kind = 'final_error' AND NOT claim ? 'is_form') THEN
     reply := 'store';
 
   ELSIF status < 400 OR claim ? 'replaced_draft' THEN

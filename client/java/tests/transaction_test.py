@@ -108,11 +108,9 @@ def submit(t: Trial, write: str, *, fails: bool = False) -> Response:
     return t.post("", f"/form/{write}", headers=[("Fails", "yes")] if fails else [])
 
 
-def test_rejected_form_is_replayed_until_it_is_corrected(t: Trial) -> None:
+def test_rejected_form_can_be_corrected(t: Trial) -> None:
     t.execute(ONE_ITEM)
-    rejected = submit(t, "nothing")
-    expect_fresh(rejected, 200)
-    expect_replay(submit(t, "nothing"), rejected)
+    expect_fresh(submit(t, "nothing"), 200)
     corrected = submit(t, "flush")
     expect_fresh(corrected, 200)
     expect_replay(submit(t, "flush"), corrected)

@@ -26,7 +26,7 @@ def app(request: pytest.FixtureRequest) -> flask.Flask:
 
     @app.post("/contact")
     def send_email() -> Response:
-        flask.flash("Thank you.")
+        flask.request.idempotency.on_commit(lambda: None)
         return flask.redirect("/")
 
     return app
@@ -41,7 +41,7 @@ def test_second_click_fills_the_cart_if_the_first_response_is_lost(app: flask.Fl
         assert session.get("cart") == ["A-1"]
 
 
-def test_flashed_message_does_not_let_an_email_be_sent_twice(app: flask.Flask) -> None:
+def test_email_in_a_hook_is_sent_once(app: flask.Flask) -> None:
     form = {"idempotency_key": new_key()}
     responses = [app.test_client().post("/contact", data=form) for _ in range(2)]
     assert [response.headers.get("Idempotent-Replay") for response in responses] == [None, "true"]

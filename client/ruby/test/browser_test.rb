@@ -41,12 +41,6 @@ class BrowserTest < RequestTest
     assert_equal 'A-1', visit(:get) { render plain: session[:cart] }.body
   end
 
-  def test_a_flash_does_not_let_a_handler_without_a_write_run_again
-    form = { idempotency_key: new_key }
-    responses = Array.new(2) { visit(:post, params: form) { redirect_to '/', notice: 'Sent.' } }
-    assert_equal([nil, 'true'], responses.map { |response| response['Idempotent-Replay'] })
-  end
-
   def test_a_503_after_a_conflict_has_no_session_flash_or_cookie_of_the_handler
     visit(:get) { session[:visits] = flash[:alert] = 1 }
     visit(:post, params: { idempotency_key: new_key }) do

@@ -70,13 +70,13 @@ def test_draft_of_an_autosave(t: Trial, first: str) -> None:
 
 
 @pytest.mark.parametrize("first", [name for name in EVERYBODY if name not in OLD])
-def test_page_without_a_write(t: Trial, first: str) -> None:
-    page = script(RANDOM, status=200, headers=HTML)
+def test_page(t: Trial, first: str) -> None:
+    page = script(write(), RANDOM, status=200, headers=HTML)
     for second in each_with_a_new_key(t, EVERYBODY):
         response = post(t, first, "/own", page)
         expect_fresh(response, 200)
         expect_replay_if_readable(post(t, second, "/own", ORDER), response, second, first)
-        t.expect_effects()
+        t.expect_effects("order")
 
 
 @pytest.mark.parametrize("first", EVERYBODY)

@@ -29,8 +29,8 @@ SELECT payee, status
 FROM unnest(ARRAY[:one, :far]) AS payee,
   idempotency_find_request(:principal, key(2)::text, exact(payee));
 -- Its draft is not replaced by the same request.
-SELECT open(3, paying(:rounded) || '{"existing_handler": true}'),
-  close('{"status": 200, "headers": {"Content-Type": "text/html"}}', 'draft');
+SELECT open(3, paying(:rounded) || jsonb_build_object('form_keys', ARRAY[key(3)])),
+  close('{"status": 200}', '"draft"');
 SELECT * FROM idempotency_take_draft('idempotency_keys', :principal, key(3), exact(:one));
 SELECT open(3, paying(:one) || '{"existing_handler": true}');
 -- Its open case is no reuse.

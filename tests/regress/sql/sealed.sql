@@ -19,7 +19,6 @@ CREATE FUNCTION refusal(n integer, more jsonb DEFAULT '{}') RETURNS text LANGUAG
   FROM idempotency_open(request(n) || more)
 $$;
 \set untyped '''{"status": 201, "headers": {"Content-Type": ""}}'''
-\set page '''{"status": 200, "headers": {"Content-Type": "text/html"}}'''
 \set existing '''{"existing_handler": true}'''
 -- Under one secret, a key replays and refuses another request.
 SELECT open(1, under('a')), close(:untyped, sealed('one'));
@@ -41,11 +40,11 @@ SELECT try($$SELECT open(3, '{"sealed": "yes"}')$$);
 UPDATE idempotency_keys SET response_body = jsonb_set(response_body, '{base64}', '"/0lLVG9uZQ=="') WHERE key = key(1);
 SELECT refusal(1, under('a'));
 -- A draft is replaced only under its own secret.
-SELECT open(4, under('a') || :existing), close(:page, sealed('draft'));
+SELECT open(4, under('a') || jsonb_build_object('form_keys', ARRAY[key(4)])), close(:untyped, sealed('draft'));
 SELECT refusal(4, under('b') || :existing), refusal(4, :existing);
 SELECT * FROM idempotency_take_draft('idempotency_keys', :principal, key(4), keyed('b'));
 SELECT open(4, under('a', 'corrected') || :existing), close(:untyped, sealed('order'));
-SELECT open(5, :existing), close(:page, '<p>Which one?</p>');
+SELECT open(5, jsonb_build_object('form_keys', ARRAY[key(5)])), close('{"status": 200}', '5');
 SELECT refusal(5, under('a') || :existing);
 -- A 307 is followed only under its own secret, whether or not its response was kept.
 SELECT attempt(6, 11, under('a') || '{"mark_first": true}'), end_attempt(11, 307, '{"headers": {"Location": "?"}}', sealed('hop'));

@@ -2,7 +2,7 @@
 // Describes a handler's response for idempotency_close. PostgreSQL may log those arguments, so it
 // gets the headers and the body only sealed, and stand-ins for what its decisions depend on.
 const { isUuid } = require('../base/key.js');
-const { cookiesOf, documentOf, lostCookieOf } = require('./responses.js');
+const { cookiesOf, documentOf } = require('./responses.js');
 
 /** @typedef {import('../http/messages.js').Headers} Headers */
 /** @typedef {import('../http/messages.js').Response} Response */
@@ -86,7 +86,7 @@ function headersToSeal(headers, replayCookies = []) {
  * @param {import('./exchange.js').KeyedParts} parts
  * @returns {Facts}
  */
-function factsOf(response, { route, sealing, opening, handler }) {
+function factsOf(response, { route, sealing, opening }) {
   const { status, headers, body: content = '' } = response;
   const body = Buffer.isBuffer(content) ? content : Buffer.from(content);
   const type = joined(headers['content-type'] ?? '');
@@ -102,7 +102,6 @@ function factsOf(response, { route, sealing, opening, handler }) {
     temporary: isTemporary(status, route.rules),
     headers: standIns,
     resource_id: resourceIdOf(document),
-    loses_cookie: lostCookieOf(route, response, handler.outerCookies) !== undefined || undefined,
   };
 
   const ourHeaders = ourHeadersFor(response, opening.location, facts.resource_id);

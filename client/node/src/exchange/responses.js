@@ -249,28 +249,18 @@ function warnOfUndoneCommit(route, session) {
 }
 
 /**
- * The name of a cookie that a replay would lack. A login or a basket may exist only in its cookie.
+ * After a stored response without a secret. A login or a basket may exist only in its cookie.
  * @param {Route} route
  * @param {Response} response
  * @param {string[]} [outerCookies] those that earlier middleware sets for a replay too
  */
-function lostCookieOf(route, response, outerCookies = []) {
+function warnOfLostCookie(route, response, outerCookies = []) {
   const { replayCookies } = route.rules;
-  if (replayCookies?.length === 0) return undefined; // the route has said that no retry needs one
-  return cookiesOf(response)
+  if (replayCookies?.length === 0) return; // the route has said that no retry needs a cookie
+  const lost = cookiesOf(response)
     .filter((cookie) => !outerCookies.includes(cookie))
     .map(nameOfCookie)
     .find((name) => !replayCookies?.includes(name));
-}
-
-/**
- * After a stored response without a secret.
- * @param {Route} route
- * @param {Response} response
- * @param {string[]} [outerCookies]
- */
-function warnOfLostCookie(route, response, outerCookies) {
-  const lost = lostCookieOf(route, response, outerCookies);
   if (lost === undefined) return;
   route.warn(
     `set a cookie, and a replay lacks the cookie ${quoted(lost)}. If a retry needs it and it is ` +
@@ -351,7 +341,6 @@ module.exports = {
   unavailable,
   unreadableReply,
   warnIfIdle,
-  lostCookieOf,
   warnOfLostCookie,
   warnOfNoWrite,
   warnOfStoredOutage,

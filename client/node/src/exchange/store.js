@@ -52,7 +52,6 @@ const {
  * @property {string} [resource_id]
  * @property {boolean} [has_effect]
  * @property {boolean} [temporary]
- * @property {boolean} [loses_cookie]
  * @property {boolean} [incomplete] only with own commits
  * @property {boolean} [marked] only with own commits
  * @property {boolean} [single_commit] only with marked

@@ -22,7 +22,7 @@ from pg_idempotency._exchange.handler import Attempt, Ending, Handler, Handling,
 from pg_idempotency._exchange.handler import Unavailable, unavailable
 from pg_idempotency._exchange.messages import EndlessStream, FrameworkResponse, HandlerResponse
 from pg_idempotency._exchange.messages import KeyedRequest, OwnResponse, Response, Route
-from pg_idempotency._exchange.messages import problem, request_members, response_in
+from pg_idempotency._exchange.messages import name_of_cookie, problem, request_members, response_in
 from pg_idempotency._exchange.runner import Runner
 from pg_idempotency._exchange.sealed_request import SealedRequest
 from pg_idempotency._exchange.steps import Steps
@@ -288,8 +288,12 @@ class Exchange[R: FrameworkResponse]:
         return self._refusal(response_in(reply), reply.problem_code)
 
     def _warn_of_lost_cookie(self, stored: HandlerResponse[R]) -> None:
-        for name in stored.lost_cookies(self.route.rules.replay_cookies):
-            self.log.warn(LOST_COOKIE, name=quoted(name))
+        replayed = self.route.rules.replay_cookies
+        if replayed == ():
+            return
+        for name in map(name_of_cookie, stored.cookies):
+            if replayed is None or name not in replayed:
+                self.log.warn(LOST_COOKIE, name=quoted(name))
 
     def _advise_operator(self, refusal: Reply) -> None:
         """The response tells only the client what to do."""

@@ -132,7 +132,6 @@ class HandlerResponse[R: FrameworkResponse]:
     error: Exception | None = None  # became this response, and is not an HTTP exception
     error_page: str | None = None  # the detail, if the framework made this page of an exception
     has_effect: bool = False  # one that the server cannot see
-    changes_cookie_session: bool = False  # whose cookie the framework sets only later
     # Only with own commits:
     is_incomplete: bool = False  # the body is a stream that we could not read to its end
     has_work_left: bool = False  # the handler can still write, such as in the rest of that stream
@@ -160,12 +159,6 @@ class HandlerResponse[R: FrameworkResponse]:
     def is_page(self) -> bool:
         types = (value for name, value in self.headers if name.lower() == "content-type")
         return "html" in next(types, "")
-
-    def lost_cookies(self, replayed: Sequence[str] | None) -> list[str]:
-        """The names of the cookies that a replay would lack, given the rule replay_cookies."""
-        if replayed == ():
-            return []
-        return [name for name in map(name_of_cookie, self.cookies) if name not in (replayed or ())]
 
     @property
     def should_have_written(self) -> bool:

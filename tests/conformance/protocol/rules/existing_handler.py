@@ -3,15 +3,13 @@
 from client import Response
 from rules import rule, rule_for_both
 from rules.own_commits import OWN
-from rules.requests import FORM, expect_reuse
+from rules.requests import FORM
 from script import HTML, ORDER, RANDOM, THROW
 from script import action, failure, in_attempts, script, write
 from trial import Trial, expect, expect_fresh, expect_replay, new_key
 
-# These handlers write nothing, but may have sent an email.
-PAGE = script(RANDOM, status=200, headers=HTML, body=b"<p>Sent")
-REDIRECT = script(RANDOM, status=303, headers=[("Location", "/sent")], body=b"")
-CORRECTED = b'{"corrected": true}'
+PAGE = script(RANDOM, status=200, headers=HTML, body=b"<p>Which address?")
+REDIRECT = script(write(), status=303, headers=[("Location", "/sent")], body=b"")
 
 
 @rule("existing_handler", "optional_key", "transactions")
@@ -20,19 +18,6 @@ def request_without_a_key_keeps_its_write_after_an_error(t: Trial) -> None:
     expect_fresh(t.post(script(write("one"), status=401), key=""), 401)
     expect_fresh(t.post(script(write("other"), THROW), key=""), 500)
     t.expect_effects("one", "other")
-
-
-@rule_for_both("existing_handler", "watching")
-def page_without_a_write_is_replayed_until_it_is_corrected(t: Trial, route: str) -> None:
-    for handler, status in (PAGE, 200), (REDIRECT, 303):
-        t.key = new_key()
-        first = t.post(handler, route)
-        expect_fresh(first, status)
-        expect_replay(t.post(handler, route), first)
-
-        expect_fresh(t.post(ORDER, route, body=CORRECTED))
-        expect_reuse(t.post(handler, route))
-        expect(t.take_effects(), ["order"], "effects")
 
 
 @rule_for_both("existing_handler", "watching")
@@ -53,7 +38,7 @@ def page_whose_only_effect_is_a_cookie_runs_again(t: Trial, route: str) -> None:
 
 
 @rule_for_both("existing_handler", "watching", "form_keys")
-def corrected_form_without_a_write_is_replayed(t: Trial, route: str) -> None:
+def corrected_form_is_replayed_once_it_has_written(t: Trial, route: str) -> None:
     def submit(address: str, handler: str) -> Response:
         body = f"idempotency_key={t.key}&address={address}".encode()
         return t.post(handler, route, body=body, content_type=FORM, key="")
@@ -62,6 +47,7 @@ def corrected_form_without_a_write_is_replayed(t: Trial, route: str) -> None:
     sent = submit("a", REDIRECT)
     expect_fresh(sent, 303)
     expect_replay(submit("a", REDIRECT), sent)
+    t.expect_effects("order")
 
 
 @rule("existing_handler", "catch", "transactions")

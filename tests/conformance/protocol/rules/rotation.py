@@ -64,15 +64,15 @@ def unknown_secret_is_logged_with_its_label(t: Trial, route: str) -> None:
 @rule_for_both("sealing", "existing_handler")
 def draft_of_another_secret_is_not_taken_for_a_changed_request(t: Trial, route: str) -> None:
     for peer in earlier_peers(t, route):
-        peer.respond(b"<p>Sent", 200, HTML, existing_handler=True)
-        expect_stored(t.post(ORDER, route), 200, b"<p>Sent")
+        peer.respond(b"[7]", 200, form_keys=[t.key], by_script=True)
+        expect_stored(t.post(ORDER, route), 200, b"[7]")
 
         corrected = t.post(ORDER, route, body=CORRECTED)
         expect_fresh(corrected)
         expect_replay(t.post(ORDER, route, body=CORRECTED), corrected)
         expect(t.stored("response_body ? 'base64'"), True, "the new response is sealed")
 
-    foreign_peer(t, route).respond(b"<p>Sent", 200, HTML, existing_handler=True)
+    foreign_peer(t, route).respond(b"[7]", 200, form_keys=[t.key], by_script=True)
     expect_other_secret(t.post(ORDER, route))
     t.expect_attempts(2)
 

@@ -90,10 +90,6 @@ class PgIdempotency
       response.headers['Set-Cookie']
     end
 
-    def cookie_session?(env)
-      defined?(ActionDispatch) && session_store(env).is_a?(ActionDispatch::Session::CookieStore)
-    end
-
     def session_cookie_name(env) = session_store(env)&.key
     def session_store(env) = env['rack.session']&.instance_variable_get(:@by)
 

@@ -68,9 +68,9 @@ class PgIdempotency
     # Call stored when the server has stored the response. Warns of a cookie that a retry will not
     # get, unless an empty replay_cookies says that the route needs none.
     def stored(response)
-      return if @has_secret
+      return if @has_secret || @rules.replay_cookies&.empty?
 
-      name = lost_cookies(cookies_set_by(response)).first
+      name = (cookies_set_by(response) - @earlier_cookies - @rules.replay_cookies.to_a).first
       @log.warn(format(DROPPED_COOKIE, Log.quoted(name)), topic: DROPPED_COOKIE) if name
     end
 
@@ -85,29 +85,11 @@ class PgIdempotency
       [*Cookies.names(@env, response), *(Compat.session_cookie_name(@env) if has_new_session)]
     end
 
-    def lost_cookies(names)
-      @rules.replay_cookies&.empty? ? [] : names - @earlier_cookies - @rules.replay_cookies.to_a
-    end
-
-    # Whether a replay would lack what the handler has saved in a cookie.
-    def loses_cookie?(response)
-      names = Cookies.names(@env, response)
-      names |= [Compat.session_cookie_name(@env)] if changes_cookie_session?
-      lost_cookies(names).any?
-    end
-
-    # The flash does not count, because it only reports an effect, such as a job.
-    def changes_cookie_session?
-      Compat.cookie_session?(@env) && @env['rack.session'].loaded? &&
-        @request.session_changed?(except: %w[flash session_id])
-    end
-
     def temporary?(status) = @rules.temporary_statuses&.include?(status)
 
     def with_rules(response)
       response.secret = @has_secret
       response.temporary = true if temporary?(response.status)
-      response.loses_cookie = response.status < 400 && loses_cookie?(response)
       if @rules.replay_cookies.present?
         response.cookies = Cookies.named(@rules.replay_cookies, @env, response)
       end

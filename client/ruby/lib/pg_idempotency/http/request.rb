@@ -76,7 +76,7 @@ class PgIdempotency
       @original = @env.dup
     end
 
-    def session_changed?(except: []) = session_values&.except(*except) != @session&.except(*except)
+    def session_changed? = session_values != @session
 
     # The block can read the body, and the next reader still gets all of it.
     def lend_input

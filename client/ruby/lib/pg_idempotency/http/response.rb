@@ -129,9 +129,6 @@ class PgIdempotency
     # The values of Set-Cookie that a retry gets.
     attr_writer :cookies
 
-    # Whether the handler has set a cookie that a retry would not get.
-    attr_writer :loses_cookie
-
     # Whether the server has said that no retry will get this response.
     attr_accessor :not_stored
 
@@ -145,7 +142,6 @@ class PgIdempotency
       @temporary = false
       @incomplete = false
       @cookies = []
-      @loses_cookie = false
       @not_stored = false
     end
 
@@ -184,8 +180,7 @@ class PgIdempotency
               else
                 { headers: stand_ins(action), resource_id: (resource_id if small_json?) }
               end
-      flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete,
-                loses_cookie: @loses_cookie }
+      flags = { has_effect: @effect, temporary: @temporary, incomplete: @incomplete }
       facts.merge(flags.select { |_name, is_set| is_set }, { status: status }).compact
     end
 

@@ -154,7 +154,7 @@ final class Exchange {
 
   /** A success is stored only when the transaction of an earlier filter, if any, has committed. */
   private Reply closeOrPostpone(int status, Map<String, String> headers, byte[] body) {
-    Outcome outcome = outcomeOf(status, headers, body);
+    Outcome outcome = rules.outcomeOf(status, headers, body);
     Outcome unknown = new Outcome(500, false, false, Map.of(), null);
     Consumer<Boolean> closeLate =
         hasCommitted -> attempt.closeLate(hasCommitted ? outcome : unknown);
@@ -196,12 +196,7 @@ final class Exchange {
     if (isClosed.getAndSet(true)) { // an exception after startAsync() ends the request twice
       return Reply.UNCHANGED;
     }
-    return attempt.close(outcomeOf(status, headers, body));
-  }
-
-  private Outcome outcomeOf(int status, Map<String, String> headers, byte[] body) {
-    Outcome outcome = rules.outcomeOf(status, headers, body);
-    return status < 400 && !response.newCookies().isEmpty() ? outcome.losingCookie() : outcome;
+    return attempt.close(rules.outcomeOf(status, headers, body));
   }
 
   /**

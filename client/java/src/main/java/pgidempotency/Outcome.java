@@ -19,8 +19,7 @@ record Outcome(
     boolean isSecret,
     Map<String, String> headers,
     byte[] body,
-    String resourceId,
-    boolean losesCookie) {
+    String resourceId) {
   private static final int LONGEST_JSON = 1 << 20;
   // These headers belong to one connection, one browser or one request.
   private static final Pattern NOT_REPLAYED =
@@ -38,16 +37,11 @@ record Outcome(
 
   Outcome(
       int status, boolean isTemporary, boolean isSecret, Map<String, String> headers, byte[] body) {
-    this(status, isTemporary, isSecret, headers, body, null, false);
+    this(status, isTemporary, isSecret, headers, body, null);
   }
 
   Outcome with(Map<String, String> otherHeaders, byte[] otherBody, String id) {
-    return new Outcome(status, isTemporary, isSecret, otherHeaders, otherBody, id, losesCookie);
-  }
-
-  /** For a handler that has set a cookie, which a replay would lack. */
-  Outcome losingCookie() {
-    return new Outcome(status, isTemporary, isSecret, headers, body, resourceId, true);
+    return new Outcome(status, isTemporary, isSecret, otherHeaders, otherBody, id);
   }
 
   /** A 408 counts, because the handler may still write after a timeout. */
@@ -105,9 +99,6 @@ record Outcome(
     members.put("temporary", isTemporary);
     members.put("secret", isSecret);
     members.put("incomplete", body == null && !isSecret);
-    if (losesCookie) {
-      members.put("loses_cookie", true);
-    }
     if (resourceId != null) {
       members.put("resource_id", resourceId);
     }
