@@ -26,12 +26,16 @@ sed -i -e "/^SELECT idempotency.idempotency_install/{n;s/.*/$(tests/support/manu
   -e "/^ *'umask 077; cd/a psql shop -c \"$(tests/support/manual.py example setup-cron-owner)\"" "$tree/docs/operating.md"
 
 # Further upgrade steps: responses keep the handler's bytes, and Python is newer than Debian's.
-spaced='{"sku": "\(.-.\)", "quantity": \(.\)}'
-sed -i "s/^$spaced$/{\"sku\":\"\1\",\"quantity\":\2}/" "$tree"/{docs/stage.md,client/{node,ruby}/README.md}
-flask="s/^$spaced$/{\"quantity\":\2,\"sku\":\"\1\"}/"
-sed -i "$flask" "$tree/client/python/README.md"
-export flask
-sed -i -e 's|/usr/bin/python3|python3|' -e 's/example start-requests |/& sed "$flask" |/' "$tree/tests/docs/examples.sh"
+cat >"$work/compact.sed" <<'SED'
+s/^{"sku": \(".-."\), "quantity": \(.\)}$/{"sku":\1,"quantity":\2}/
+SED
+cat >"$work/flask.sed" <<'SED'
+s/^{"sku": \(".-."\), "quantity": \(.\)}$/{"quantity":\2,"sku":\1}/
+SED
+sed -i -f "$work/compact.sed" "$tree"/{docs/stage.md,client/node/README.md}
+sed -i -f "$work/flask.sed" "$tree/client/python/README.md"
+sed -i -e 's|/usr/bin/python3|python3|' -e "s,example start-requests |,& sed -f '$work/flask.sed' |," \
+  "$tree/tests/docs/examples.sh"
 
 first_screens() (
   cd "$tree"

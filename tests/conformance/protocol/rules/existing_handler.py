@@ -4,7 +4,7 @@ from client import Response
 from rules import rule, rule_for_both
 from rules.own_commits import OWN
 from rules.requests import FORM
-from script import HTML, ORDER, RANDOM, THROW
+from script import HTML, RANDOM, THROW
 from script import action, failure, in_attempts, script, write
 from trial import Trial, expect, expect_fresh, expect_replay, new_key
 

@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from client import Response
 from peer import Peer
 from rules import rule, rule_for_both
-from rules.existing_handler import CORRECTED
 from rules.own_commits import OWN
 from rules.requests import expect_reuse
 from rules.sealing import expect_other_secret
-from script import COUNT, HTML, ORDER, THROW, script, step, write
+from script import COUNT, ORDER, THROW, script, step, write
 from sealing import Secret
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
+CORRECTED = b'{"corrected": true}'
 FOLLOWED = "?step=2"
 
 

@@ -85,9 +85,9 @@ private:
         }
     }
 
-    /// A mark before a commit that cannot succeed would refuse the retry for nothing. Once PostgreSQL has decided that a
-    /// SERIALIZABLE transaction must fail, it refuses each read of a table that is no catalog. Every database has this
-    /// table, and every role may read it.
+    /// A mark before a commit that cannot succeed would refuse the retry for nothing. Once PostgreSQL has decided that
+    /// a SERIALIZABLE transaction must fail, it refuses each read of a table that is no catalog. Every database has
+    /// this table, and every role may read it.
     void fail_if_doomed() {
         try {
             send("SELECT FROM information_schema.sql_sizing LIMIT 1");
