@@ -31,7 +31,7 @@ const RESPONSES = [
   ['429', () => 429, '202', '202'],
   ['402', () => 402, '202', '402 replay'],
   ['an HTML 400', () => page(400), '202', '400 replay'],
-  ['a page', () => page(200), '200 replay', '200 replay'],
+  ['a page', () => page(200), '202', '200 replay'],
   ['503', () => 503, '202', '409 outcome_unknown'],
 ];
 

@@ -27,7 +27,8 @@ function collectErrors(t) {
 /** Returns a service whose handler counts its runs. */
 async function serveWith(options, entry = 'Express') {
   const service = { runs: 0 };
-  const handler = async () => ({ body: `run ${++service.runs}` });
+  const headers = { 'Content-Type': 'text/plain' }; // a page without a write would not be stored
+  const handler = async () => ({ headers, body: `run ${++service.runs}` });
   return Object.assign(service, await serveIn(entry, handler, options));
 }
 

@@ -234,11 +234,10 @@ def test_handler_does_not_run_again_after_a_step(service: Any, response: Respons
     assert (first.is_replay, retry.is_replay, service.runs) == (False, True, 1)
 
 
-def test_page_without_a_step_replays_until_it_is_corrected(service: Any) -> None:
+def test_page_without_a_step_leaves_the_key_free(service: Any) -> None:
     service.handle_in_steps(lambda context: Response(200, PAGE, "<form>"))
     key = new_key()
-    assert ([service.post(key).text for _ in range(2)], service.runs) == (["<form>"] * 2, 1)
-    assert (service.post(key, b'{"corrected": true}').status, service.runs) == (200, 2)
+    assert ([service.post(key).text for _ in range(2)], service.runs) == (["<form>"] * 2, 2)
 
 
 def test_events_name_the_step(shop: Any, kind: str, monkeypatch: Any) -> None:
