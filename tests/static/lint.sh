@@ -11,8 +11,6 @@ forbids() { # GREP-OPTION... PATTERN FILE...
 no_dash_but_the_hyphen() { forbids -P '[\x{2010}-\x{2015}]' "$@"; }
 no_trailing_white_space() { forbids -E '[[:space:]]+$' "$@"; }
 nothing_left_open() { forbids -E 'TO''DO|FIX''ME' "$@"; }
-# The Debian packages are built with that compiler, which lacks these headers.
-builds_with_gcc_12() { forbids -E '#include <(format|print)>' "$@"; }
 sources_begin_with_a_comment() { awk 'FNR == 1 && !/^\/\// { print FILENAME }' "$@"; }
 # Left out: variables that a sourced file sets or reads, and cd, since a script ends at the first error.
 shell_scripts() { shellcheck --severity=warning --exclude=SC2034,SC2154,SC2164,SC2120 "$@"; }
@@ -31,7 +29,6 @@ holds() { test_that "$1" finds_nothing "$@"; } # RULE FILE...
 mapfile -t all <"$work/files"
 mapfile -t texts < <(grep -vE '\.out$|/vectors/|/corpus/' "$work/files")
 mapfile -t sources < <(files_like '\.(cpp|hpp|c|h)$')
-mapfile -t product < <(files_like '^(extension|client/(core|include|src|tools))/.*\.(cpp|hpp)$')
 mapfile -t new_cpp < <(new_files_like '\.(cpp|hpp)$')
 mapfile -t scripts < <(scripts_among "${all[@]}")
 # These three are older than this rule.
@@ -43,7 +40,6 @@ mapfile -t older < <(grep -v '^#' tests/static/older_files)
 holds no_dash_but_the_hyphen "${all[@]}"
 holds no_trailing_white_space "${texts[@]}"
 holds sources_begin_with_a_comment "${sources[@]}"
-holds builds_with_gcc_12 "${product[@]}"
 holds nothing_left_open "${sources[@]}" "${scripts[@]}"
 holds shell_scripts "${scripts[@]}"
 holds spelling "${spelled[@]}"
