@@ -86,7 +86,8 @@ DECLARE
   keys regclass := home || '.idempotency_keys';
   superusers oid[] := ARRAY(SELECT oid FROM pg_roles WHERE rolsuper);
   of_superusers regclass[] := ARRAY(
-    SELECT oid FROM pg_class WHERE oid = ANY (tables) AND relowner = ANY (superusers));
+    SELECT oid FROM pg_class WHERE oid = ANY (tables) AND relowner = ANY (superusers)
+    ORDER BY relname);
   owner regrole := (SELECT relowner FROM pg_class WHERE oid = keys);
   relation regclass;
   new_owner regrole;

@@ -30,11 +30,12 @@ with_conda() { # COMMAND
 
 # The pin takes only PostgreSQL from experimental. The headers are unpacked, because their package would install LLVM too.
 install_debian() {
-  tests/support/chroot.sh make "$work/sid" sid g++,libssl-dev,make,python3-psycopg,python3-pytest &&
+  tests/support/chroot.sh make "$work/sid" sid g++,git,libssl-dev,make,python3-psycopg,python3-pytest &&
     sed 's/ sid / experimental /' "$work/sid/etc/apt/sources.list" >"$work/sid/etc/apt/sources.list.d/experimental.list" &&
     printf '%s\n' 'Package: src:postgresql-19' 'Pin: release a=experimental' 'Pin-Priority: 500' >"$work/sid/etc/apt/preferences" &&
     tests/support/chroot.sh run "$work/sid" 'apt-get -q update && apt-get -q -y install postgresql-19 &&
       cd /tmp && apt-get download postgresql-server-dev-19 && dpkg-deb --extract postgresql-server-dev-19_*.deb /' &&
+    git clone --quiet . "$work/sid/src" && # the suite random takes an earlier release from git
     copy_sources "$work/sid/src"
 }
 with_debian() { # COMMAND
