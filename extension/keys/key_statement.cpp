@@ -54,7 +54,7 @@ bool has_partitions(const char* schema) {
 }  // namespace
 
 struct KeyStatement::Plan {
-    explicit Plan(std::string text, TimeSpan given = {}) : sql(std::move(text)), span(given) {}
+    explicit Plan(std::string query, TimeSpan given = {}) : sql(std::move(query)), span(given) {}
     ~Plan() { statement.free_plan(); }
     Plan(const Plan&) = delete;
     Plan& operator=(const Plan&) = delete;

@@ -29,8 +29,9 @@ unpack_packages() {
   apt_for_arm64 install --download-only --no-install-recommends \
     "postgresql-$major" libssl-dev libgmock-dev zlib1g-dev
   (cd "$work/cache/archives" && apt_for_arm64 download "postgresql-server-dev-$major")
+  # The first three are large. The compiler has its own libc6-dev, and this one names absolute paths.
   for file in "$work"/cache/archives/{lib,postgresql-,zlib}*.deb; do
-    [[ $file =~ /lib(llvm|z3|perl) ]] || dpkg-deb --extract "$file" "$root" # those three are large
+    [[ $file =~ /lib(llvm|z3|perl|c6-dev) ]] || dpkg-deb --extract "$file" "$root"
   done
   [ -e "$root/lib" ] || ln -s usr/lib "$root/lib"
 }
@@ -56,7 +57,7 @@ install_extension() {
   tests/support/files.sh | grep -E '^(extension|client/core|client/include|sql)/' | xargs cp --parents -t "$work"
   make -s -C "$work/extension" install DESTDIR="$root" PG_CONFIG="$pg_config" WERROR=1 \
     CC="${compiler[*]}" CXX="${compiler[*]}" CFLAGS= CXXFLAGS=-fPIC \
-    includedir_server="$headers" PG_CPPFLAGS="-I../client -isystem $headers"
+    includedir_server="$headers" PG_CPPFLAGS="-I. -I../client -I../client/include -I../sql -isystem $headers -idirafter pg/fallback"
 }
 
 # An emulated initdb could not start its server, so this machine's initdb makes the data, which have
