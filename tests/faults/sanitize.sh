@@ -45,7 +45,7 @@ no_report() {
   for report in "$work"/reports/*; do
     [ -e "$report" ] || continue
     awk '
-      /ERROR: AddressSanitizer|runtime error:|LeakSanitizer has encountered/ { print; bad = 1 }
+      /ERROR: AddressSanitizer|CHECK failed|runtime error:|LeakSanitizer has encountered/ { print; bad = 1 }
       /leak of/ { leak = $0; trace = ""; judged = 0; next }
       leak && /^ *#/ {
         trace = trace "\n" $0
