@@ -33,7 +33,7 @@ SHARED_OPTIONS = {
     "env": "i",
     "find": None,  # its words are not options
     "getconf": "",
-    "grep": "AaEeFimnoqsvxc",
+    "grep": "ABaEeFimnoqsvxc",
     "head": "n",
     "id": "gnu",
     "ln": "fns",
