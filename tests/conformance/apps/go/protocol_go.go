@@ -15,6 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"pg-idempotency/idempotency"
 )
 
@@ -64,10 +66,19 @@ func run(r *http.Request, on session, statement string, columns ...any) error {
 
 func runOn(ctx context.Context, on session, statement string, columns []any) error {
 	if columns != nil {
-		return on.QueryRowContext(ctx, statement).Scan(columns...)
+		return on.QueryRowContext(ctx, statement, withoutCache()...).Scan(columns...)
 	}
 	_, err := on.ExecContext(ctx, statement)
 	return err
+}
+
+// withoutCache keeps pgx from preparing a query of a handler. After one rule's DEALLOCATE ALL, that
+// query would fail in whichever rule gets the connection next, also without a key.
+func withoutCache() []any {
+	if os.Args[1] != "pgx" {
+		return nil
+	}
+	return []any{pgx.QueryExecModeExec}
 }
 
 // perform passes the context of the request to the driver, so a hang-up would stop it.
