@@ -52,11 +52,13 @@ trap 'stop_processes; rm -f "$log"' EXIT
 status=0
 TEST_SUITE=$$ timeout --kill-after=10 "$@" >"$log" 2>&1 </dev/null &
 wait $! || status=$?
-cat "$log"
 
 # The results of all kinds of tests: ours, GoogleTest's, those of pg_regress in PostgreSQL 15, and pytest's.
 passed='^ok |^\[       OK \]|^test .* \.\.\. ok |^[^ ]+\.py::.* PASSED'
 not_passed='^not ok |^\[  (FAILED |SKIPPED) \]|^test .* \.\.\. FAILED |^[^ ]+\.py::.* (FAILED|ERROR|SKIPPED)'
+grep -aE -A 3 "$not_passed" "$log" || true # first, because CI services cut long logs short
+cat "$log"
+
 case $status in
   0) ;;
   124) fail "reached its time limit of $1 s" ;;
