@@ -45,7 +45,7 @@ std::string percent_decoded(std::string_view text) {
 
 std::string form_decoded(std::string_view text) {
     std::string with_spaces(text);
-    std::replace(with_spaces.begin(), with_spaces.end(), '+', ' ');
+    std::ranges::replace(with_spaces, '+', ' ');
     return percent_decoded(with_spaces);
 }
 

@@ -63,8 +63,7 @@ public:
 
     /// Lines with the same name keep their order.
     [[nodiscard]] std::string sorted() {
-        std::stable_sort(lines_.begin(), lines_.end(),
-                         [this](const Line& a, const Line& b) { return name_of(a) < name_of(b); });
+        std::ranges::stable_sort(lines_, [this](const Line& a, const Line& b) { return name_of(a) < name_of(b); });
         std::string text;
         text.reserve(text_size_);
         for (const Line& line : lines_) {

@@ -176,14 +176,14 @@ bool IgnoredFields::matches_form_field(std::string_view name) const {
         longest_pointer = std::max(longest_pointer, steps.size());
     }
     const std::vector<std::string> names = steps_of_form_field(name, longest_pointer);
-    return std::any_of(pointers_.begin(), pointers_.end(), [&names](const std::vector<std::string>& steps) {
+    return std::ranges::any_of(pointers_, [&names](const std::vector<std::string>& steps) {
         return steps.size() <= names.size() && std::equal(steps.begin(), steps.end(), names.begin(), step_matches);
     });
 }
 
 std::string IgnoredFields::remove_from(std::string canonical_json) const {
     for (std::vector<std::string> steps : pointers_) {
-        std::transform(steps.begin(), steps.end(), steps.begin(), escaped_for_json);
+        std::ranges::transform(steps, steps.begin(), escaped_for_json);
         canonical_json = MemberRemover(canonical_json).without(steps);
     }
     return canonical_json;

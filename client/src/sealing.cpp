@@ -117,6 +117,7 @@ public:
     }
 
     /// @return whether the tag is right. Until then, the output must not be used.
+    // cppcheck-suppress passedByValue ; OpenSSL takes no pointer to const
     [[nodiscard]] bool finish_decrypting(std::string tag) {
         require_openssl(EVP_CIPHER_CTX_ctrl(context_.get(), EVP_CTRL_AEAD_SET_TAG, tag_size, tag.data()) == 1);
         return finish();

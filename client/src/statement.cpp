@@ -69,13 +69,13 @@ private:
 
     /// Counts the depth, because block comments can nest in SQL.
     void skip_block_comment() {
-        int depth = 0;
-        do {
+        at_ += 2;
+        for (int depth = 1; depth > 0 && at_ < sql_.size();) {
             const bool opens = rest().starts_with("/*");
             const bool closes = rest().starts_with("*/");
             depth += static_cast<int>(opens) - static_cast<int>(closes);
             at_ += opens || closes ? 2 : 1;
-        } while (depth > 0 && at_ < sql_.size());
+        }
     }
 
     /// Returns the text from `begin` up to and including the closing quote. A doubled quote needs no special case:

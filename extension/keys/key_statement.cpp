@@ -11,7 +11,7 @@
 namespace idempotency {
 
 /// The times of the keys in one partition, in milliseconds since 1970.
-struct TimeSpan {
+struct TimeSpan {  // NOLINT(misc-use-internal-linkage): KeyStatement::Plan has one
     std::int64_t from = 0;
     std::int64_t until = 0;  ///< exclusive
 

@@ -11,14 +11,18 @@ server=$("$pg_config" --includedir-server)
 cmake -S client -B "$build" -DCMAKE_EXPORT_COMPILE_COMMANDS=ON -DIDEMPOTENCY_TESTS=OFF >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
 # As PGXS compiles them; the server's headers count as the system's.
 extension=(-std=c++23 '-DIDEMPOTENCY_VERSION=""' -Iextension -Isql -Iclient -Iclient/include -isystem "$server")
-export build server
+# The sources in older_files get no lint pass, so they are spared the checks that ask for a newer style.
+newer_checks=-modernize-use-ranges,-modernize-use-integer-sign-comparison,-misc-const-correctness
+newer_checks+=,-readability-container-contains,-readability-simplify-boolean-expr,-bugprone-unchecked-optional-access
+export build server newer_checks
 tidy() { # SOURCE
-  local log
+  local log spared=
+  ! grep -qxF "$1" tests/static/older_files || spared=$newer_checks
   case $1 in
     extension/*) set -- "$1" -- "${@:2}" ;;
     *) set -- "$1" -p "$build" ;;
   esac
-  if log=$(clang-tidy-22 --quiet "$@" 2>/dev/null); then ok "clang_tidy $1"; else not_ok "clang_tidy $1" && echo "$log" && return 1; fi
+  if log=$(clang-tidy-22 --quiet --checks="$spared" "$@" 2>/dev/null); then ok "clang_tidy $1"; else not_ok "clang_tidy $1" && echo "$log" && return 1; fi
 }
 export -f tidy ok not_ok
 mapfile -t sources < <(if [ $# -gt 0 ]; then printf '%s\n' "$@"; else tests/support/files.sh | grep -E '^(client|extension)/.*\.cpp$' | grep -v '^client/examples/'; fi)

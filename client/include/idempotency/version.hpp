@@ -5,10 +5,12 @@
 
 #include "idempotency/core/export.hpp"
 
+// NOLINTBEGIN(*-macro-to-enum): programs test them with #if
 #define IDEMPOTENCY_VERSION_MAJOR 2
 #define IDEMPOTENCY_VERSION_MINOR 0
 #define IDEMPOTENCY_VERSION_PATCH 0
 #define IDEMPOTENCY_VERSION "2.0.0"
+// NOLINTEND(*-macro-to-enum)
 
 namespace idempotency {
 

@@ -25,9 +25,10 @@ http::Response run_statement_in(Context& context, const http::Request& request, 
         if (secret) {
             context.mark_one_time_secret();
         }
-        return response.status == 404 && response.body.empty()
-                   ? context.problem(404, "not_found", "There is no such resource.")
-                   : response;
+        if (response.status == 404 && response.body.empty()) {
+            return context.problem(404, "not_found", "There is no such resource.");
+        }
+        return response;
     } catch (const Error& error) {
         if (!is_about(request, error)) {
             throw;
@@ -203,7 +204,7 @@ private:
 
     /// The 4xx of the handler's last run, if that has called Context::on_refusal.
     struct Refusal {
-        int status;
+        int status;  // cppcheck-suppress unusedStructMember
         bool has_run_work = false;
     };
 

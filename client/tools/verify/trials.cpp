@@ -33,7 +33,7 @@ Trials::Trials(const Application& application, Watch& watch, Report& report, Tri
 
 Response Trials::run(Request request) {
     const std::string route = route_of(request);
-    const std::lock_guard lock(turn_);
+    const std::scoped_lock lock(turn_);
     if (std::ranges::count(options_.ignored_routes, route) > 0) {
         return application_.send(request);
     }

@@ -329,7 +329,7 @@ Changes Watch::take() {
 Gaps Watch::gaps() {
     try {
         drop_changes();
-    } catch (const idempotency::Error&) {
+    } catch (const idempotency::Error&) {  // NOLINT(bugprone-empty-catch)
         // The tests have dropped our schema, or the database is gone. remove() reports the latter.
     }
     return gaps_;
