@@ -18,7 +18,7 @@ passes_in() { # RELEASE INSTALLATION
   tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 ||
     { cat "$work/made" && exit 1; }
   mkdir "$folder/src"
-  cp -rL --parents client/{docs,ruby} docs migrations sql tests/{conformance,support,vectors} \
+  cp -rL --parents client/ruby docs migrations sql tests/{conformance,support,vectors} \
     tests/formats/2 "$folder/src"
   install --directory --mode 1777 "$folder/socket"
   # A cancel goes to the socket under the name that it has for the server.
