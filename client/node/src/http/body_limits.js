@@ -6,7 +6,7 @@ const { isUrlEncoded, uploadBoundaryOf } = require('../fingerprint/parts.js');
 const { BODY_MAX } = require('./held.js');
 const { ContentTooLarge, Spool, chunksOf } = require('./spool.js');
 const { isLarge, largeUploadOf, readUploadStream } = require('./upload.js');
-const { outlineOf } = require('../fingerprint/json_outline.js');
+const { mayBeNumberOrLiteral, outlineOf } = require('../fingerprint/json_outline.js');
 
 const DEFAULT_VALUES = 100_000;
 /** The limits below are those of this many values, and scale with the option. */
@@ -48,10 +48,10 @@ class BodyLimits {
   checkJson(body) {
     if (body instanceof Spool || body.length <= this.#maxValues) return;
     const outline = isUtf8(body) && outlineOf(body);
-    if (!outline) return;
-    this.check(outline.values, 'names and values of JSON');
+    if (outline) this.check(outline.values, 'names and values of JSON');
+    const mayBeJson = outline ? outline.isWhole : mayBeNumberOrLiteral(body);
     // Only the application's parser can have let a body above BODY_MAX into memory.
-    if (outline.isWhole) this.check(Math.min(body.length, BODY_MAX), 'bytes of JSON');
+    if (mayBeJson) this.check(Math.min(body.length, BODY_MAX), 'bytes of JSON');
   }
 
   /**

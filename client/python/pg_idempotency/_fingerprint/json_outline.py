@@ -21,7 +21,7 @@ CHANGES_OF_DEPTH = bytes.maketrans(b"[{,:]}", b"\1\1\0\0" + CLOSER * 2)
 
 
 def may_be_json(body: Body, limits: Limits) -> bool:
-    """Returns False only if a parser would reject the body. Raises TooLarge."""
+    """Returns False for what a parser would reject, and for too long a number. Raises TooLarge."""
     if body.size <= limits.values:
         return True
     first = next(filter(None, (piece.lstrip(SPACE)[:1] for piece in body.pieces())), b"")
@@ -29,6 +29,8 @@ def may_be_json(body: Body, limits: Limits) -> bool:
         values, is_one_value = 0, _is_one_string(body)
     elif first in (b"[", b"{"):
         values, is_one_value = _count_container(body, limits.values)
+    elif body.size > limits.text_bytes:
+        return False  # at most a number, which has no field to ignore and so needs no refusal
     else:
         return not any(piece.translate(None, IN_NUMBERS_AND_LITERALS) for piece in body.pieces())
     try:

@@ -30,7 +30,8 @@ class PgIdempotency
     end
 
     def worth_parsing?
-      return true unless @scanner.skip(START) # the parser reads at most a number or a literal
+      # Anything else is at most a number, which has no field to ignore and so needs no refusal.
+      return @limits.allow?(:json_bytes, @scanner.string.bytesize) unless @scanner.skip(START)
 
       is_closed = @scanner.skip('"') ? skip_rest_of_string : count_values
       return false unless is_closed && @scanner.skip(ENDING)
