@@ -18,8 +18,8 @@ passes_in() { # RELEASE INSTALLATION
   tests/support/chroot.sh make "$folder" "$1" "$packages" >"$work/made" 2>&1 ||
     { cat "$work/made" && exit 1; }
   mkdir "$folder/src"
-  cp -rL --parents client/ruby docs migrations sql tests/{conformance,support,vectors} \
-    tests/formats/2 "$folder/src"
+  cp -rL --parents README.md client/{examples,node/src,python/pg_idempotency,ruby} docs \
+    migrations sql tests/{conformance,support,vectors} tests/formats/2 "$folder/src"
   install --directory --mode 1777 "$folder/socket"
   # A cancel goes to the socket under the name that it has for the server.
   mkdir --parents "$folder$folder"
@@ -37,6 +37,7 @@ passes_in() { # RELEASE INSTALLATION
 conforms_in() { # RELEASE INSTALLATION: in the chroot that passes_in has made
   start_protocol_server test "$2"
   start_http_server tests/support/chroot.sh run "$work/$1" "cd /src && RUBYLIB=client/ruby/lib \
+    IDEMPOTENCY_SECRET='$IDEMPOTENCY_SECRET' \
     DATABASE_URL='postgresql://service@127.0.0.1:$port/test?pool=4&checkout_timeout=60' \
     puma --bind tcp://127.0.0.1:0 --threads 64 $apps/rails/protocol_rails.ru"
   PYTHONDONTWRITEBYTECODE=1 tests/conformance/protocol/check.py "$url" dbname=test --service rails |
