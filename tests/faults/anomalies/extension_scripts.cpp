@@ -167,6 +167,10 @@ void add_maintenance(std::vector<Script>& scripts) {
               // A gap, so that the first runs plan the statements for it too. Later they would look like a leak.
               "CREATE TABLE idempotency_keys_far PARTITION OF idempotency_keys FOR VALUES"
               " FROM ('fff00000-0000-0000-0000-000000000000') TO ('fff10000-0000-0000-0000-000000000000')",
+              // The cleanup runs as the table's owner, who also owns the partitions that it creates.
+              "ALTER TABLE idempotency_keys_old OWNER TO idempotency_owner",
+              "ALTER TABLE idempotency_keys_last OWNER TO idempotency_owner",
+              "ALTER TABLE idempotency_keys_far OWNER TO idempotency_owner",
               "INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at) VALUES"
               " ('<principal>', '00000000-0000-7000-8000-000000000001', 'a', sha256('x'), now() - interval '1 h'),"
               " ('<principal>', " +
