@@ -6,6 +6,7 @@
 #include <stdexcept>
 
 #include "core/http_fingerprint.hpp"
+#include "core/long_numbers.hpp"
 
 namespace {
 
@@ -31,7 +32,11 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     const CoveredBody covered = idempotency::cover_body(content_type, input, ignored);
 
     idempotency::Fingerprinter as_in_sql;
-    if (as_in_sql.compute("POST", "/", covered.text) != idempotency::http_fingerprint("POST", "/", covered)) {
+    idempotency::Fingerprint expected = as_in_sql.compute("POST", "/", covered.text).value();
+    if (covered.exact) {  // the covered text has lost the digits of its long numbers
+        expected = idempotency::long_numbers::join(expected, as_in_sql.compute("POST", "/", *covered.exact).value());
+    }
+    if (idempotency::http_fingerprint("POST", "/", covered) != expected) {
         std::abort();
     }
     if (covered.kind == CoveredBody::Kind::json && as_in_sql.body_error() != idempotency::CanonicalJsonError::none) {
