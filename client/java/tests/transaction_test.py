@@ -118,8 +118,17 @@ def test_rejected_form_can_be_corrected(t: Trial) -> None:
     assert take_items(t) == ["changed"]
 
 
+@pytest.mark.parametrize("write", ["apart", "after"])
+def test_page_is_replayed_after_a_write_in_another_transaction(t: Trial, write: str) -> None:
+    t.execute(ONE_ITEM)
+    first = submit(t, write)
+    expect_fresh(first, 200)
+    expect_replay(submit(t, write), first)
+    assert take_items(t) == [write, "old"]
+
+
 def test_failure_after_a_commit_without_a_seen_write_is_an_unknown_outcome(t: Trial) -> None:
-    """The method may have written to a foreign table, or in an after-commit callback."""
+    """The method may have written to a foreign table."""
     t.execute(ONE_ITEM)
     expect_fresh(submit(t, "nothing", fails=True), 500)
     expect_unknown_outcome(t)

@@ -159,12 +159,14 @@ class Traps {
                   jdbc.update("UPDATE items SET version = version + 1");
                 }
               });
+      case "apart" -> items.addApart();
+      case "after" -> events.publishEvent(new AfterCommit());
       default -> {}
     }
-    if (request.getHeader("Fails") != null) {
-      TransactionSynchronizationManager.registerSynchronization(new FailingCallback());
-    }
     return new ModelAndView((_, _, response) -> {
+      if (request.getHeader("Fails") != null) {
+        throw new IllegalStateException("planned");
+      }
       response.setContentType("text/html");
       response.getWriter().print("<form>" + UUID.randomUUID());
     });

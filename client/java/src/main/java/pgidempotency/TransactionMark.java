@@ -96,7 +96,7 @@ final class TransactionMark implements Mark {
     return hasCommitted;
   }
 
-  /** Such a method can have written to a foreign table, in another transaction or in a callback. */
+  /** Such a method can have written to a foreign table. */
   boolean hasCommittedWithoutWrite() {
     return hasCommittedWithoutWrite && !hasCommitted;
   }

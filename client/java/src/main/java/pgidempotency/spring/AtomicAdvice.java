@@ -65,6 +65,7 @@ final class AtomicAdvice {
         TransactionSynchronizationManager.getSynchronizations().contains(HANDLER_HAS_FAILED);
     if (mark != null) {
       mark.forgetErrors();
+      OutsideWork.watch();
     }
     isInHandler.set(true);
     try {

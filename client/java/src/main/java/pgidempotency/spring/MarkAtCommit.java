@@ -34,23 +34,19 @@ final class MarkAtCommit implements TransactionSynchronization {
   /** Also fails after a caught SQL error, whereas the driver would report COMMIT as a success. */
   @Override
   public void beforeCommit(boolean isReadOnly) {
-    if (add(false)) {
+    if (add(OutsideWork.exists())) {
       return;
     }
-    // Nothing is written yet, but an ORM or a later callback can still write.
+    // Nothing is written yet, but an ORM can still write.
     List<Object> resources =
         TransactionSynchronizationManager.getResourceMap().values().stream()
             .filter(resource -> !(resource instanceof ConnectionHolder))
             .toList();
-    if (resources.isEmpty() && isLastCallback()) {
+    if (resources.isEmpty()) {
       forbidWrites();
     } else if (!resources.stream().anyMatch(this::asksAgainAfterFlush)) {
       add(true);
     }
-  }
-
-  private boolean isLastCallback() {
-    return TransactionSynchronizationManager.getSynchronizations().getLast() == this;
   }
 
   private boolean asksAgainAfterFlush(Object resource) {
