@@ -54,7 +54,8 @@ BEGIN
     $sql$k.action LIKE %L AND regexp_replace(k.action COLLATE "C", %L, '') LIKE %L$sql$,
     '%' || pattern, rules ->> 'labels', pattern);
 
-  EXECUTE format('SELECT EXISTS (SELECT FROM %s AS k WHERE %s)', keys, fits) INTO is_stored;
+  -- Citus cannot collect a subquery without columns from its workers.
+  EXECUTE format('SELECT EXISTS (SELECT 1 FROM %s AS k WHERE %s)', keys, fits) INTO is_stored;
   IF NOT is_stored AND strpos(action, '*') > 0 THEN
     RAISE invalid_parameter_value USING
       MESSAGE = 'no stored key has this action',
