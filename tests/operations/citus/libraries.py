@@ -19,7 +19,7 @@ OF_THE_PROTOCOL = """
     retry_gets_the_stored_response other_id_of_a_user_becomes_a_principal
     retry_of_a_guest_gets_the_stored_response retry_gets_only_the_named_cookies
     redirect_keeps_its_write other_redirect_after_a_write_gets_500
-    page_without_an_effect_leaves_the_key_free final_error_is_stored_without_its_write
+    page_without_an_effect_lets_a_corrected_request_run final_error_is_stored_without_its_write
     response_after_steps_is_replayed retry_gets_the_result_of_a_step_that_is_done
     write_before_the_first_step_is_not_dropped_in_silence
     released_advisory_lock_is_held_until_the_commit rollback_does_not_take_other_work_along
