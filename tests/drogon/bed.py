@@ -56,6 +56,7 @@ def running(
                 url = next(line for line in process.stdout if b"listening on" in line).split()[-1]
                 urls = [urllib.parse.urlsplit(url.decode())]
                 target = Target(urls, database, rival, 30, Path(log.name))
+                target.secrets = os.environ["IDEMPOTENCY_SECRET"].split(",")
                 wait = Wait("the service accepts connections")
                 while process.poll() is None and not accepts(target.urls[0]):
                     wait.pause(0.01)
