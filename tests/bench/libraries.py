@@ -75,6 +75,7 @@ OPTIONS = {"Express": STEADY_NODE}
 LEFT_OUT = {
     "Express": [
         "v8::internal::Heap::CollectGarbage(*)",
+        "v8::platform::DefaultJobWorker::Run()",  # a worker thread can take over a collection
         "v8::internal::Compiler::CompileOptimized(*)",
         "v8::internal::baseline::BaselineBatchCompiler::CompileBatch(*)",
     ]
