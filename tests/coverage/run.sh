@@ -3,7 +3,7 @@
 # run against it. Prints a table, then a line per part; a part under 90 percent has failed.
 . "$(dirname "$0")/../support/lib.sh"
 
-tests/support/packages.sh gcovr
+install_python_packages
 minimum=90
 build=$build/coverage
 export BUILD=$build
@@ -44,11 +44,13 @@ cp -r "$work/counts$copy/." "$copy/"
 
 gcovr --root . --filter 'client/(core|src|include|tools)/' --json "$work/client.json" "$build/CMakeFiles" >/dev/null
 (cd "$copy" && gcovr --root . --filter 'extension/' --json "$work/extension.json" extension >/dev/null)
-gcovr --root . --add-tracefile "$work/client.json"
-(cd "$copy" && gcovr --root . --add-tracefile "$work/extension.json")
+# A line of a template counts once, and not once for each instantiation.
+report() { gcovr --root . --merge-lines --add-tracefile "$@"; } # TRACEFILE [OPTION...]
+report "$work/client.json"
+(cd "$copy" && report "$work/extension.json")
 part() { # NAME TRACEFILE ROOT FILTER
   local percent
-  percent=$(cd "$3" && gcovr --root . --add-tracefile "$2" --filter "$4" --json-summary | python3 -c 'import json, sys; print(json.load(sys.stdin)["line_percent"])')
+  percent=$(cd "$3" && report "$2" --filter "$4" --json-summary | python3 -c 'import json, sys; print(json.load(sys.stdin)["line_percent"])')
   if python3 -c "import sys; sys.exit($percent < $minimum)"; then ok "$1: $percent percent of the lines"; else not_ok "$1: $percent percent of the lines, less than $minimum"; fi
 }
 part core "$work/client.json" . client/core/
