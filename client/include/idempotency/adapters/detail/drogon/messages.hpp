@@ -95,6 +95,14 @@ inline bool is_made_from(const http::Response& response, const drogon::HttpRespo
     return original && status_of(*original) == response.status && !response.headers.get("Idempotent-Replay");
 }
 
+/// Drogon recognizes a type only without parameters such as charset. It neither compresses an unknown type, nor tells
+/// an advice that it is JSON.
+inline void set_content_type(drogon::HttpResponse& response, std::string_view type) {
+    response.setContentTypeString(type.substr(0, type.find(';')));
+    // Without the line's end, Drogon would read beyond a type of one character.
+    response.setContentTypeCodeAndCustomString(response.contentType(), std::string(type) + "\r\n");
+}
+
 /// @param original the handler's response if `from` was made from it, or null
 inline drogon::HttpResponsePtr response_for_drogon(http::Response from, const drogon::HttpResponse* original) {
     const drogon::HttpResponsePtr response = drogon::HttpResponse::newHttpResponse();
@@ -102,7 +110,7 @@ inline drogon::HttpResponsePtr response_for_drogon(http::Response from, const dr
     response->setBody(std::move(from.body));
     response->setContentTypeCode(drogon::CT_NONE);
     if (const auto type = from.headers.get("Content-Type")) {
-        response->setContentTypeString(std::string(*type));
+        set_content_type(*response, *type);
     }
     if (original == nullptr) {
         for (const std::string_view header : from.headers.all("Set-Cookie")) {
