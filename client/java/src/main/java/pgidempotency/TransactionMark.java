@@ -96,7 +96,7 @@ final class TransactionMark implements Mark {
     return hasCommitted;
   }
 
-  /** Such a method can have written to a foreign table. */
+  /** Such a method can have written to a foreign table, or on another connection. */
   boolean hasCommittedWithoutWrite() {
     return hasCommittedWithoutWrite && !hasCommitted;
   }

@@ -15,11 +15,13 @@ import org.springframework.transaction.annotation.Transactional;
  * <p>A transaction that writes nothing leaves no mark. Its page or redirect is not stored, so a
  * retry or a corrected form runs. That needs plain JDBC or Hibernate, because with other libraries
  * we cannot tell when they have written, so every commit marks. It also marks if the method has
- * begun another transaction or registered a callback, such as an after-commit listener.
+ * suspended the transaction, as {@code REQUIRES_NEW} does, or has registered a callback, such as an
+ * after-commit listener.
  *
- * <p>We see no write if the method writes only to a foreign table. Such a method runs again after a
- * crash, a page or a redirect. We also make a transaction without a write read-only, so a write in
- * a hook that comes after ours, such as that of a {@code DataSource} proxy, fails.
+ * <p>We see no write if the method writes only to a foreign table, on another thread, or on a
+ * connection that Spring does not manage. Such a method runs again after a crash, a page or a
+ * redirect. We also make a transaction without a write read-only, so a write in a hook that comes
+ * after ours, such as that of a {@code DataSource} proxy, fails.
  *
  * <p>The response is stored after the commit. So retries get a 409 {@code outcome_unknown} after a
  * later 5xx or crash, such as that of an after-commit callback, or if the reply to a successful
