@@ -18,7 +18,7 @@ import law
 import newest
 import own_commits
 from bed import DATABASE, running
-from check import PARTS
+from check import OWN_RUNS, PARTS
 from client import Response
 from not_offered import rules_left_out
 from rules import RULES, Rule
@@ -88,6 +88,8 @@ def conformance(options: argparse.Namespace) -> Iterator[Test]:
     command = [options.service, options.proxied, POOL_SIZE, 30_000]
     with running(*command, loses_connections=True) as service:
         for name, rule in sorted(RULES.items(), key=lambda item: place_of(item[1])):
+            if rule.needs & set(OWN_RUNS):
+                continue  # inside.sh runs the rules about a slow server side by side
             if name in reasons:
                 print(f"# not offered: {name} ({reasons[name]})")
             elif name not in [*LOSE_A_CONNECTION, *LOSE_MANY_CONNECTIONS]:
