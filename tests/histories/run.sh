@@ -27,7 +27,7 @@ record() { # WAY [COMMAND...]: on servers of its own
   if [[ $1 == portable || $1 == *_broken* ]]; then migrations/migrate portable "$conninfo"; else migrations/migrate up "$conninfo"; fi >/dev/null
   psql --no-psqlrc --quiet --set ON_ERROR_STOP=1 --dbname "$conninfo" --file client/examples/orders/schema.sql \
     --command "INSERT INTO principals VALUES ('01890a5d-ac96-7b7c-8f89-37c3d0a6c0aa')"
-  [[ $1 != *_broken ]] || sql "$conninfo" "$mark_that_does_nothing"
+  [[ $1 != *_broken ]] || sql "$conninfo" "$mark_that_does_nothing" "$claim_that_never_marks"
   [ "$1" != own_broken_resolve ] || sql "$conninfo" "$resolve_that_overwrites"
   # The proxy cuts and silences connections. It complains whenever the server is down.
   PGHOST=$folder/db start_protocol_proxy 2>"$folder/proxy.log"
@@ -58,10 +58,11 @@ history() { # WAY [COMMAND...]
 # A database that forgets the mark. A retry then overtakes the slow handler, and both write.
 mark_that_does_nothing='CREATE OR REPLACE FUNCTION idempotency_mark(principal_id uuid, key uuid, attempt uuid, always boolean DEFAULT false)
   RETURNS boolean RETURN true'
+claim_that_never_marks="DO \$\$ BEGIN EXECUTE replace(pg_get_functiondef('idempotency_claim'::regproc), 'IF marks_first', 'IF false'); END \$\$"
 history_with_duplicates() { # WAY COMMAND...
   local file=$work/$1.jsonl key
   histories=$work record "$@"
-  key=$(grep --max-count=1 '"effects": .*,' "$file" | cut -d '"' -f 4)
+  key=$(grep --max-count=1 '"effects": .*,' "$file" | cut -d '"' -f 4) || true
   test_that "$1: a duplicate write is found" ends_with 1 "${key:-no key has two effects}" tests/histories/judge.py "$file"
 }
 # An idempotency_resolve that also takes a completed key.
