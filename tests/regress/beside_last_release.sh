@@ -4,8 +4,10 @@
 . "$(dirname "$0")/../support/lib.sh"
 install_python_packages
 
+version=$(sed -n "s/^default_version = '\(.*\)'/\1/p" sql/extension/pg_idempotency.control)
+last=$(tests/support/release.sh versions | grep -vxF "$version" | tail -n 1)
 old=$work/old
-tests/support/release.sh unpack "$(tests/support/release.sh versions | tail -n 1)" "$old" extension client sql migrations tests/support
+tests/support/release.sh unpack "$last" "$old" extension client sql migrations tests/support
 make -s -j "$(nproc)" -C "$old/extension" INSTRUMENT=-O0 PG_CONFIG="$pg_config"
 old_server=$("$old/tests/support/cluster.sh" start "$work/o")
 start_server
