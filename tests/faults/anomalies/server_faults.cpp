@@ -3,11 +3,15 @@
 //
 // Left alone is what the server does by itself, before, after and between the extension's calls, and while it commits or rolls back: it turns an
 // error there into the end of the session or of all sessions, with this extension and without it.
+#include <algorithm>
 #include <cstdarg>
 #include <cstdlib>
+#include <iterator>
 #include <new>
 #include <string_view>
 
+#include <dlfcn.h>
+#include <execinfo.h>
 #include <openssl/evp.h>
 
 #include "pg/server.hpp"
@@ -78,6 +82,20 @@ void may_raise(Kind when) {
     }
 }
 
+/// PostgreSQL 15 ends the session if ParseLongOption gets no memory, also without the extension. Each call of a
+/// function with a SET clause goes through it.
+bool is_in_parse_long_option() {
+    void* frames[8];
+    const int depth = backtrace(frames, std::size(frames));
+    return std::any_of(frames, frames + depth, [](const void* address) {
+        Dl_info function{};
+        return dladdr(address, &function) != 0 && function.dli_sname != nullptr &&
+               std::string_view(function.dli_sname) == "ParseLongOption";
+    });
+}
+
+bool denies_memory_to_the_server() { return in_server && due(server_malloc) && !is_in_parse_long_option(); }
+
 /// If pgstat_get_entry_ref_cached gets no memory, it leaves a bad pointer in its hash table, and PostgreSQL crashes at
 /// the end of the session, also without the extension. So its memory context gets free chunks in advance.
 void reserve_memory_for_statistics(MemoryContext context) {
@@ -102,10 +120,10 @@ extern "C" {
 void* __libc_malloc(std::size_t);
 void* __libc_realloc(void*, std::size_t);
 
-void* malloc(std::size_t size) noexcept { return in_server && due(server_malloc) ? nullptr : __libc_malloc(size); }
+void* malloc(std::size_t size) noexcept { return denies_memory_to_the_server() ? nullptr : __libc_malloc(size); }
 
 void* realloc(void* memory, std::size_t size) noexcept {
-    return in_server && due(server_malloc) ? nullptr : __libc_realloc(memory, size);
+    return denies_memory_to_the_server() ? nullptr : __libc_realloc(memory, size);
 }
 
 }  // extern "C"
