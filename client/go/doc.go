@@ -143,4 +143,4 @@
 package idempotency
 
 // Version is the version of pg_idempotency that this package belongs to.
-const Version = "2.0.0"
+const Version = "2.1.0"

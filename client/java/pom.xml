@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>pg-idempotency</groupId>
   <artifactId>pg-idempotency</artifactId>
-  <version>2.0.0</version>
+  <version>2.1.0</version>
   <name>pg_idempotency</name>
   <description>Idempotency-Key for servlets and Spring Boot, with keys in PostgreSQL</description>
 

@@ -1,7 +1,7 @@
 # The gem pg_idempotency. To build it: gem build pg_idempotency.gemspec
 Gem::Specification.new do |spec|
   spec.name = 'pg_idempotency'
-  spec.version = '2.0.0'
+  spec.version = '2.1.0'
   spec.summary = 'The HTTP header Idempotency-Key for Rails, with the keys in your own ' \
                  'PostgreSQL database'
   spec.authors = ['the pg_idempotency authors']

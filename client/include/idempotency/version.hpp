@@ -7,9 +7,9 @@
 
 // NOLINTBEGIN(*-macro-to-enum): programs test them with #if
 #define IDEMPOTENCY_VERSION_MAJOR 2
-#define IDEMPOTENCY_VERSION_MINOR 0
+#define IDEMPOTENCY_VERSION_MINOR 1
 #define IDEMPOTENCY_VERSION_PATCH 0
-#define IDEMPOTENCY_VERSION "2.0.0"
+#define IDEMPOTENCY_VERSION "2.1.0"
 // NOLINTEND(*-macro-to-enum)
 
 namespace idempotency {

@@ -19,7 +19,7 @@
     <dependency>
       <groupId>pg-idempotency</groupId>
       <artifactId>pg-idempotency</artifactId>
-      <version>2.0.0</version>
+      <version>2.1.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

@@ -183,7 +183,7 @@ from pg_idempotency._base.context import Idempotency, current
 from pg_idempotency._base.installation import install
 
 __all__ = ["Event", "Handler", "Idempotency", "current", "in_steps", "install", "observers"]
-__version__ = "2.0.0"
+__version__ = "2.1.0"
 
 
 class Event(NamedTuple):
