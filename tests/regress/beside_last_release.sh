@@ -18,8 +18,10 @@ for installation in extension portable; do
   sql "$conninfo" "CREATE DATABASE $installation"
   "$old/migrations/migrate" "${installation/extension/up}" "$before" >/dev/null
   migrations/migrate "${installation/extension/up}" "$after" >/dev/null
-  # The changelog's upgrade step, without which an open case does not expire as it did.
-  sql "$after" "SELECT idempotency_configure('unknown_outcome_ttl', '1d')" >/dev/null
+  # The comparison subtracts from expires_at, which is infinite for an open case without this limit.
+  for database in "$before" "$after"; do
+    sql "$database" "SELECT idempotency_configure('unknown_outcome_ttl', '1d')" >/dev/null
+  done
   test_that "${installation}_stores_and_sends_responses_as_the_last_release_does" \
     python3 tests/regress/random_responses.py "$before" "$after" "$@"
 done
