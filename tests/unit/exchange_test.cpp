@@ -185,6 +185,43 @@ TEST_F(Opening, TheOlderFingerprintOfAFormIsSentOnlyAfterAReuse) {
     EXPECT_EQ(one.argument(0)["older_fingerprints"], json::array({of_bytes}));
 }
 
+// Copying the key for each line, or starting the search over after each mismatch, takes minutes here.
+TEST_F(Opening, ManyLinesOfAKeyAndALongBoundaryTakeLinearTime) {
+    service = Service({.existing_handlers = true, .secret = std::string(32, 's')});
+    operation.atomic = true;
+    for (int line = 0; line < 100'000; ++line) {
+        request.headers.add("Idempotency-Key", std::string(100, 'k'));
+    }
+    request.body = std::string(8'000'000, '-');
+    request.headers.set("Content-Type", "multipart/mixed; boundary=" + request.body.substr(0, 500'000) + 'x');
+    const std::clock_t began = std::clock();
+    Driven& one = started();
+    ASSERT_EQ(one.begins(), "open");
+    EXPECT_LT(std::clock() - began, 10 * CLOCKS_PER_SEC);
+    EXPECT_EQ(one.argument(0)["key"].get<std::string>().size(), 1025U);
+}
+
+TEST_F(Opening, ADriverThatReturnsNoRowGetsA500) {
+    for (const Values& row : {Values{}, Values{std::nullopt}, Values{"run", std::nullopt, std::nullopt}}) {
+        Driven driven(Exchange(service, operation, request));
+        driven.start();
+        ASSERT_EQ(driven.begins(), "open");
+        EXPECT_EQ(driven.done(row), "respond 500");
+    }
+}
+
+TEST_F(Opening, ADriverThatReturnsNoRowAboutTheInstallationGetsA500) {
+    for (const std::vector<Values>& rows : {std::vector<Values>{{}}, std::vector<Values>{schema_row, {}}}) {
+        Driven driven(Exchange(service, operation, request));
+        driven.start();
+        std::string next = driven.done();
+        for (const Values& row : rows) {
+            next = driven.done(row);
+        }
+        EXPECT_EQ(next, "respond 500");
+    }
+}
+
 TEST_F(Opening, AKeyOfAnyBytesBecomesText) {
     request.headers.set("Idempotency-Key", std::string("a\xE4\0", 3));
     Driven& one = started();
