@@ -21,7 +21,7 @@ std::optional<Fingerprint> Fingerprinter::compute(std::string_view method, std::
     const Fingerprint hash = hash_of(is_raw ? body : canonical_body_);
     const std::optional<std::string> quoted = is_raw ? std::nullopt : long_numbers::quote(body);
     if (!quoted) {
-        return hash;
+        return !is_raw && long_numbers::has_wide(canonical_body_) ? long_numbers::join(hash, hash) : hash;
     }
     if (canonical_json_.write(*quoted, canonical_body_, options) == CanonicalJsonError::cancelled) {
         return std::nullopt;

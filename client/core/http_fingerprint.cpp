@@ -188,4 +188,9 @@ Fingerprint http_fingerprint(std::string_view method, std::string_view target, c
     return body.exact ? long_numbers::join(hash_of(body.text), hash_of(*body.exact)) : hash_of(body.text);
 }
 
+Fingerprint marked_if_wide(const Fingerprint& fingerprint, const CoveredBody& body) noexcept {
+    const bool is_wide = body.kind == CoveredBody::Kind::json && long_numbers::has_wide(body.text);
+    return is_wide ? long_numbers::join(fingerprint, fingerprint) : fingerprint;
+}
+
 }  // namespace idempotency

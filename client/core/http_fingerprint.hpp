@@ -47,4 +47,8 @@ struct CoveredBody {
 /// @throws std::bad_alloc
 [[nodiscard]] Fingerprint http_fingerprint(std::string_view method, std::string_view target, const CoveredBody& body);
 
+/// The fingerprint for a row that is not sealed, which has a marker if the body has a wide number.
+/// @param fingerprint the result of http_fingerprint() for this body
+[[nodiscard]] Fingerprint marked_if_wide(const Fingerprint& fingerprint, const CoveredBody& body) noexcept;
+
 }  // namespace idempotency

@@ -13,7 +13,18 @@ namespace {
 constexpr std::size_t rounded_size = 16;
 constexpr std::string_view marker = "\xffIKN";
 
-bool is_in_mantissa(char c) noexcept { return json_bytes::is_digit(c) || c == '.'; }
+/// Whether more than 15 digits and points stand in a row. Most documents have none, and this search skips most bytes.
+bool has_long_mantissa(std::string_view document) noexcept {
+    const auto is_in_mantissa = [](char c, bool) { return json_bytes::is_digit(c) || c == '.'; };
+    return !std::ranges::search_n(document, canonical_number::safe_digits + 1, true, is_in_mantissa).empty();
+}
+
+/// @param token of canonical JSON, which has a positive exponent only from 1e21 on
+bool is_wide(std::string_view token) noexcept {
+    token.remove_prefix(token.starts_with('-') ? 1 : 0);
+    const std::size_t digits = std::min(token.find_first_not_of("0123456789"), token.size());
+    return digits > 16 || (digits == 16 && token.starts_with('9')) || (digits > 0 && token.contains("e+"));
+}
 
 /// Without a sign, a point, an exponent, or zeros at either end.
 std::string significant_digits(std::string_view number) {
@@ -59,10 +70,7 @@ bool has_marker(std::string_view fingerprint) noexcept {
 }  // namespace
 
 std::optional<std::string> quote(std::string_view document) {
-    // Most documents end here, and this search skips most of their bytes.
-    const auto is_wanted = [](char c, bool) { return is_in_mantissa(c); };
-    if (std::search_n(document.begin(), document.end(), canonical_number::safe_digits + 1, true, is_wanted) ==
-        document.end()) {
+    if (!has_long_mantissa(document)) {
         return std::nullopt;
     }
     std::string quoted;
@@ -84,6 +92,19 @@ std::optional<std::string> quote(std::string_view document) {
     return quoted;
 }
 
+bool has_wide(std::string_view canonical) noexcept {
+    if (!canonical.contains("e+") && !has_long_mantissa(canonical)) {
+        return false;
+    }
+    for (std::size_t begin = 0, end = 0; begin < canonical.size(); begin = end) {
+        end = end_of_token(canonical, begin);
+        if (is_wide(canonical.substr(begin, end - begin))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 Fingerprint join(const Fingerprint& rounded, const Fingerprint& exact) noexcept {
     Fingerprint joined = exact;
     std::ranges::copy(marker, std::copy_n(rounded.begin(), rounded_size, joined.begin()));
@@ -91,8 +112,11 @@ Fingerprint join(const Fingerprint& rounded, const Fingerprint& exact) noexcept 
 }
 
 bool is_same_request(std::string_view stored, std::string_view given) noexcept {
-    return stored == given ||
-           (has_marker(given) && !has_marker(stored) && stored.starts_with(given.substr(0, rounded_size)));
+    if (has_marker(stored) == has_marker(given)) {
+        return stored == given;
+    }
+    return stored.starts_with(given.substr(0, rounded_size)) &&
+           (has_marker(given) || given.ends_with(stored.substr(rounded_size + marker.size())));
 }
 
 }  // namespace idempotency::long_numbers

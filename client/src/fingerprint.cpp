@@ -47,9 +47,12 @@ std::string hash_of(const http::Request& request, const CoveredBody& body) {
 
 }  // namespace
 
-std::string fingerprint_of(const http::Request& request, const std::vector<std::string>& ignored_fields) {
+std::string fingerprint_of(const http::Request& request, const std::vector<std::string>& ignored_fields,
+                           bool is_sealed) {
     const std::string_view type = request.headers.get("Content-Type").value_or("");
-    return hash_of(request, cover_body(type, request.body, checked(ignored_fields)));
+    const CoveredBody body = cover_body(type, request.body, checked(ignored_fields));
+    const Fingerprint hash = http_fingerprint(request.method, request.target, body);
+    return to_hex(is_sealed ? hash : marked_if_wide(hash, body));
 }
 
 std::string fingerprint_of_bytes(const http::Request& request) {

@@ -14,8 +14,10 @@ struct Fingerprints {
     std::vector<std::string> older;  ///< see older_fingerprints_of()
 };
 
+/// @param is_sealed whether the result is going to be keyed with a secret
 /// @throws ProgramError if an ignored field is not a JSON Pointer
-[[nodiscard]] std::string fingerprint_of(const http::Request& request, const std::vector<std::string>& ignored_fields);
+[[nodiscard]] std::string fingerprint_of(const http::Request& request, const std::vector<std::string>& ignored_fields,
+                                         bool is_sealed);
 
 /// The fingerprint of a request whose body is too large to parse.
 [[nodiscard]] std::string fingerprint_of_bytes(const http::Request& request);

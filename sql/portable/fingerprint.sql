@@ -276,8 +276,10 @@ AS $$
 DECLARE
   head bytea;
   document text;
+  canonical text;
   rounded bytea;
   exact bytea;
+  has_wide_number boolean;
 BEGIN
   IF method IS NULL OR path IS NULL THEN
     PERFORM @extschema@.idempotency_require('method', method),
@@ -295,16 +297,20 @@ BEGIN
   head := convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8');
   BEGIN
     document := convert_from(body, 'UTF8');
-    rounded := convert_to(@extschema@.idempotency_canonical_json(document, false), 'UTF8');
+    canonical := @extschema@.idempotency_canonical_json(document, false);
+    rounded := convert_to(canonical, 'UTF8');
   EXCEPTION WHEN data_exception OR feature_not_supported OR statement_too_complex THEN
     NULL; -- a body without a canonical form in this database's encoding is hashed as it is
   END;
+  -- A number from 9e15 on is wide, but digits in a string are not. The first pattern is quicker.
+  has_wide_number := canonical ~ '[0-9]{16}|[0-9]e[+]' AND canonical
+    ~ $re$^(?:(?:[^"]|"(?:[^"\\]|\\.)*")*[:,[])?-?(?:9[0-9]{15}|[0-9]{17}|[0-9.]+e[+])$re$;
   IF rounded IS NOT NULL AND document ~ '(^|[[:space:]:,[])-?[0-9.]{16}' THEN
     exact := convert_to(@extschema@.idempotency_canonical_json(document, true), 'UTF8');
   END IF;
-  IF exact <> rounded THEN
+  IF exact <> rounded OR has_wide_number THEN
     RETURN substr(sha256(head || rounded), 1, 16) || decode('ff494b4e', 'hex')
-      || substr(sha256(head || exact), 21);
+      || substr(sha256(head || coalesce(exact, rounded)), 21);
   END IF;
   RETURN sha256(head || coalesce(rounded, body, ''));
 END

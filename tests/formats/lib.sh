@@ -31,6 +31,7 @@ use_packages() { # FOLDER: has the folders node, python and ruby
 }
 use_services() { # FORMAT
   stored=$PWD/tests/formats/$1
+  services=$stored # unless its requests.sh names those of another format
   # shellcheck source=/dev/null
   . "$stored/requests.sh"
 }
@@ -41,12 +42,12 @@ send() { # KEY-NUMBER PATH CURL-OPTION...: prints the response in one line. With
 }
 with_each_service() { # DATABASE COMMAND...
   local service
-  cp "$stored/service.mjs" "$work/node"
+  cp "$services/service.mjs" "$work/node"
   for service in express flask rails; do
     case $service in
       express) PGDATABASE=$1 start_http_server node "$work/node/service.mjs" ;;
-      flask) PGDATABASE=$1 start_http_server gunicorn --no-control-socket --bind 127.0.0.1:0 --pythonpath "$stored" service:app ;;
-      rails) PGDATABASE=$1 start_http_server puma --bind tcp://127.0.0.1:0 "$stored/service.ru" ;;
+      flask) PGDATABASE=$1 start_http_server gunicorn --no-control-socket --bind 127.0.0.1:0 --pythonpath "$services" service:app ;;
+      rails) PGDATABASE=$1 start_http_server puma --bind tcp://127.0.0.1:0 "$services/service.ru" ;;
     esac
     PGDATABASE=$1 "${@:2}"
     stop_service "$server"
@@ -59,6 +60,6 @@ services_replay() { # DATABASE FILE-WITH-FIRST-RESPONSES
   local half_done=' /steps | /orders\?taken | /payments\?'
   with_each_service "$1" requests up >"$work/retries"
   diff <(grep -vE "$half_done" "$2" | sed 's/ replay= / replay=true /') <(grep -vE "$half_done" "$work/retries") || return 1
-  grep -E "$half_done" "$work/retries"
+  grep -E "$half_done" "$work/retries" || true
   finished_the_rest "$1"
 }

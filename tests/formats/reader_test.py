@@ -173,3 +173,12 @@ def test_a_sealed_row_has_the_keyed_fingerprint_of_its_request():
     keyed = MARKER + derive("id")[:4] + derive("fingerprint", user, with_query)[:24]
 
     assert stored[user, HEADERS[4]] == keyed
+
+
+def test_a_plain_row_marks_a_wide_number():
+    stored = {(row.principal, row.key): row.fingerprint for row in rows_in(HERE / "7")}
+    first = hashlib.sha256(b'POST\n/orders\n{"to":1790000000000000000}').digest()
+
+    marked = first[:16] + bytes.fromhex("ff494b4e") + first[-12:]
+
+    assert stored[principal_of("express"), HEADERS[0]] == marked

@@ -2,7 +2,8 @@
 
 It shares nothing with client/core. The vectors and the differential test take their results here.
 
-In fingerprint.json, canonical is null if a body has no canonical form, and reason says why. In
+In fingerprint.json, canonical is null if a body has no canonical form, and reason says why. A body
+with a wide number has a second fingerprint in in_plain_row, for a library that does not seal. In
 requests.json, the vectors of one group share a fingerprint, all others differ, and needs_bytes
 flags a request that a parser may alter or reject. Check a library for RFC 8785 against them,
 because many accept bodies without a canonical form, or sort names by code points instead of UTF-16

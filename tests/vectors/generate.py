@@ -119,6 +119,7 @@ def vectors():
             "canonical": None if canonical is None else canonical.hex(),
             "reason": reason,
             "sha256": sha256,
+            **strict_json.in_plain_row(sha256, canonical),
         }
 
 

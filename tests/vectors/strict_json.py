@@ -136,6 +136,21 @@ def joined(rounded, exact):
     return rounded if rounded == exact else rounded[:32] + "ff494b4e" + exact[40:]
 
 
+def has_wide_number(value):
+    if isinstance(value, Members):
+        return any(has_wide_number(member) for _, member in value)
+    if isinstance(value, list):
+        return any(map(has_wide_number, value))
+    return isinstance(value, Number) and abs(float(value)) >= 9e15
+
+
+def in_plain_row(sha256, canonical_body):
+    """The members of a vector whose fingerprint differs in a plain row, from the results of fingerprint()."""
+    marked = sha256[:32] + "ff494b4e" + sha256[40:]
+    is_wide = canonical_body and has_wide_number(read(canonical_body))
+    return {"in_plain_row": marked} if is_wide and marked != sha256 else {}
+
+
 def fingerprint(method, path, body):
     """The fingerprint, the canonical body or None, and the reason why there is none."""
     try:

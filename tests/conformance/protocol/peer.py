@@ -26,10 +26,19 @@ def as_stored(secret: Secret | None, owner: str, digest: bytes) -> bytes:
 class Peer:
     """Serves the test's key. Without a secret it stores plain rows, as those of format 5."""
 
-    def __init__(self, t: Trial, route: str, secret: Secret | None, body: str = "{}") -> None:
+    def __init__(
+        self,
+        t: Trial,
+        route: str,
+        secret: Secret | None,
+        body: str = "{}",
+        has_wide_number: bool = False,
+    ) -> None:
         self._t = t
         self._secret = secret
         self._fingerprint = as_stored(secret, t.user, hash_of(t, route, body))
+        if has_wide_number:  # as in a plain row of format 7
+            self._fingerprint = self._fingerprint[:16] + b"\xffIKN" + self._fingerprint[20:]
         self._request = t.members(route[1:]) | {"fingerprint": self._fingerprint.hex()}
 
     def respond(

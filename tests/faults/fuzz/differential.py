@@ -157,7 +157,7 @@ for kind, count, make in (("document", options.documents, lambda: document(4).en
         body = make()
         sha256, canonical, _ = strict_json.fingerprint("POST", "/", body)
         vectors.append({"name": f"{kind} {i}", "method": "POST", "path": "/", "body": body.hex(), "sha256": sha256,
-                        "canonical": None if canonical is None else canonical.hex()})
+                        "canonical": None if canonical is None else canonical.hex(), **strict_json.in_plain_row(sha256, canonical)})
         if kind == "document" and canonical and accepted < RECORDED:
             accepted += 1
             recorded.update(b"ok " + canonical.hex().encode() + b"\n")

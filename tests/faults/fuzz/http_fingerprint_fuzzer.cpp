@@ -36,7 +36,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size
     if (covered.exact) {  // the covered text has lost the digits of its long numbers
         expected = idempotency::long_numbers::join(expected, as_in_sql.compute("POST", "/", *covered.exact).value());
     }
-    if (idempotency::http_fingerprint("POST", "/", covered) != expected) {
+    if (idempotency::marked_if_wide(idempotency::http_fingerprint("POST", "/", covered), covered) != expected) {
         std::abort();
     }
     if (covered.kind == CoveredBody::Kind::json && as_in_sql.body_error() != idempotency::CanonicalJsonError::none) {

@@ -20,7 +20,8 @@ format_of() { # VERSION
     1.5 | 1.6) echo 4_text_keys ;;
     1.7) echo 5_settled ;;
     1.*) echo 5_redirects ;;
-    *) echo 6 ;;
+    2.0) echo 6 ;;
+    *) echo 7 ;;
   esac
 }
 

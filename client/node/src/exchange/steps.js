@@ -73,7 +73,7 @@ class Steps {
       const value = await transaction.lend(operation);
       await transaction.finish();
       result = Buffer.from(JSON.stringify(value) ?? 'null');
-      return { response: {}, body: sealing.sealStep(name, result), hooks };
+      return { response: { size: result.length }, body: sealing.sealStep(name, result), hooks };
     };
     const keyed = this.#keyed.forStep(name);
     const reply = await keyed.runHandler(work).catch((error) => this.#rethrow(error, used));

@@ -99,8 +99,8 @@ def other_long_number_gets_422(t: Trial, route: str) -> None:
     t.expect_effects("order")
 
 
-@rule_for_both("sealing")
-def sealed_key_with_a_round_number_refuses_a_long_one(t: Trial, route: str) -> None:
+@rule_for_both()
+def key_with_a_round_number_refuses_a_long_one(t: Trial, route: str) -> None:
     t.post(ORDER, route, body=b'{"to": 1790000000000000000}')
     expect_reuse(t.post(ORDER, route, body=b'{"to": 1790000000000000001}'))
 
@@ -111,6 +111,15 @@ def key_of_format_5_with_a_long_number_is_replayed(t: Trial, route: str) -> None
     replay = t.post(ORDER, route, body=b'{"to": 1790000000000000001}')
     expect((replay.is_replay, replay.body), (True, b"[7]"), "replay")
     expect_reuse(t.post(ORDER, route, body=b'{"to": 1790000000000001001}'))
+    t.expect_effects()
+
+
+@rule_for_both()
+def plain_key_with_a_wide_number_is_replayed(t: Trial, route: str) -> None:
+    body = '{"to":1790000000000000000}'
+    Peer(t, route, None, body, has_wide_number=True).respond(b"[7]")
+    replay = t.post(ORDER, route, body=body.encode())
+    expect((replay.is_replay, replay.body), (True, b"[7]"), "replay")
     t.expect_effects()
 
 
