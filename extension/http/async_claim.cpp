@@ -7,6 +7,7 @@
 #include "keys/citus.hpp"
 #include "keys/key_table.hpp"
 #include "pg/boundary.hpp"
+#include "pg/local_settings.hpp"
 
 namespace idempotency::async_claim {
 namespace {
@@ -25,12 +26,7 @@ bool has_trigger_of_user(Oid table_id) {
     return found;
 }
 
-void commit_asynchronously() {
-    pg::call([] {
-        (void)set_config_option("synchronous_commit", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
-                                false);
-    });
-}
+void commit_asynchronously() { pg::set_local("synchronous_commit", "off"); }
 
 /// Just before COMMIT, turns synchronous_commit off if the claim is still the transaction's last WAL record. Deferred
 /// triggers and held cursors run before XACT_EVENT_PRE_COMMIT, so the comparison sees their writes too.

@@ -17,6 +17,7 @@
 #include "keys/complete.hpp"
 #include "keys/sealed.hpp"
 #include "pg/encoding.hpp"
+#include "pg/local_settings.hpp"
 #include "pg/subtransaction.hpp"
 #include "sqlstates.hpp"
 
@@ -108,10 +109,7 @@ HandlerResponse step_result(const pg::Arguments& arguments) {
 /// triggers fail.
 void forbid_writes() {
     if (IsSubTransaction()) {
-        pg::call([] {
-            (void)set_config_option("transaction_read_only", "on", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true,
-                                    0, false);
-        });
+        pg::set_local("transaction_read_only", "on");
     }
 }
 

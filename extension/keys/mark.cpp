@@ -140,6 +140,12 @@ void mark(const OwnedTable& table, const Uuid& principal_id, const Uuid& key, co
 
 }  // namespace
 
+void make_mark_durable() {
+    if (synchronous_commit == SYNCHRONOUS_COMMIT_OFF) {
+        pg::set_local("synchronous_commit", "local");
+    }
+}
+
 void unmark_lost_claim(const char* schema, const Uuid& principal_id, const Uuid& key, const Uuid& attempt) {
     static pg::Statement unmark("UPDATE %s.idempotency_keys SET response_status = " SQL_STATUS_UNMARKED
                                 " WHERE principal_id = $1 AND key = $2 AND resource_id = $3"
@@ -173,5 +179,6 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
         return BoolGetDatum(false);
     }
     mark(lock_owned_table(schema, RowExclusiveLock), principal_id, key, attempt, always);
+    make_mark_durable();
     return BoolGetDatum(true);
 }

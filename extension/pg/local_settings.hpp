@@ -1,4 +1,4 @@
-// Changes settings of PostgreSQL for the length of a scope, as the SET clause of a function does.
+// Changes settings of PostgreSQL for the rest of a transaction, or for a scope as the SET clause of a function does.
 #pragma once
 
 #include <exception>
@@ -7,6 +7,12 @@
 #include "pg/boundary.hpp"
 
 namespace pg {
+
+/// Does what SET LOCAL does.
+/// @throws ServerError
+inline void set_local(const char* name, const char* value) {
+    call([&] { (void)set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false); });
+}
 
 /// At the end of the scope, restores the settings that set() has changed. If an exception leaves the scope, PostgreSQL
 /// restores them when it aborts the (sub)transaction.

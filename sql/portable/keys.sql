@@ -173,6 +173,9 @@ BEGIN
     status := @STATUS_UNMARKED@;
     IF marks_first THEN
       status := @STATUS_MARKED@;
+      IF current_setting('synchronous_commit') = 'off' THEN
+        SET LOCAL synchronous_commit = local; -- idempotency_set_mark says why
+      END IF;
       -- A marked key stays until it gets a response or is settled, unless its claim has a limit.
       keep_until := CASE WHEN case_ttl IS NULL THEN 'infinity' ELSE keep_until END;
     END IF;

@@ -113,11 +113,11 @@ def server(installed: Server) -> Iterator[Server]:
     installed.session.rollback()
 
 
-def opening(key: str = "") -> str:
+def opening(key: str = "", **members: object) -> str:
     """Returns the statement of a new attempt."""
     request = {"user": "someone", "action": "a", "fingerprint": "ab" * 32, "key_format": "text"}
     request |= {"key": key or uuid.uuid4().hex, "attempt": str(uuid.uuid4())}
-    return OPEN.format(request=json.dumps(request))
+    return OPEN.format(request=json.dumps(request | members))
 
 
 @contextlib.contextmanager
@@ -127,10 +127,12 @@ def without_waiting(session: Session) -> Iterator[None]:
     session.execute("RESET synchronous_commit")
 
 
-def write_with_mark(session: Session, claim: dict[str, Any]) -> None:
+def write_with_mark(session: Session, claim: dict[str, Any], can_be_lost: bool = False) -> None:
     with session.transaction():
         session.execute(WRITE)
         session.execute(MARK, claim)
+        if can_be_lost:  # as a failover to an asynchronous standby would lose it
+            session.execute("SET LOCAL synchronous_commit = off")
 
 
 @pytest.mark.parametrize(
@@ -238,6 +240,23 @@ def test_mark_and_response_survive_a_crash(server: Server) -> None:
     assert value(server.session, opening("kept").replace("claim", "status")) == 201
 
 
+@pytest.mark.parametrize("way", ["with_the_claim", "before_an_effect", "with_a_write"])
+def test_mark_survives_a_crash_without_synchronous_commit(server: Server, way: str) -> None:
+    """A card can be charged after each of them, because mark_effect() sends no second mark."""
+    key = uuid.uuid4().hex
+    with without_waiting(server.session):
+        claim = value(server.session, opening(key, mark_first=way == "with_the_claim"))
+        if way == "before_an_effect":
+            server.session.execute(MARK.removesuffix(")") + ", true)", claim)
+        elif way == "with_a_write":
+            write_with_mark(server.session, claim)
+        with server.expecting_wait(False):
+            server.session.execute(WRITE)
+    server.crash()
+    status = "SELECT response_status FROM idempotency_keys WHERE key = %s"
+    assert server.session.execute(status, [claim["key"]]).fetchall() == [(101,)]
+
+
 @pytest.mark.parametrize("loses_claim", [False, True], ids=["mark", "claim_and_mark"])
 @pytest.mark.parametrize(
     ("single_commit", "code", "retry"),
@@ -251,7 +270,7 @@ def test_success_is_refused_after_a_crash_has_lost_its_write(
         claim = value(server.session, opening(key))
         if not loses_claim:
             server.session.execute("CHECKPOINT")
-        write_with_mark(server.session, claim)
+        write_with_mark(server.session, claim, can_be_lost=True)
     server.crash()
     assert value(server.session, "SELECT count(*) FROM orders") == 0
 
