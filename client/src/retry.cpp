@@ -19,16 +19,19 @@ Problem busy(std::string detail) {
 
 }  // namespace
 
+bool is_conflict(std::string_view sqlstate) {
+    return sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
+}
+
 bool is_loss(std::string_view sqlstate) { return sqlstate.starts_with("08") || sqlstate.starts_with("57P"); }
 
 bool is_time_limit(std::string_view sqlstate) { return sqlstate == "25P03" || sqlstate == "25P04"; }
 
 bool helps_now(std::string_view sqlstate) {
-    const bool is_conflict = sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
     // Two connection errors get no immediate new attempt. After 08001, the pool has already waited for a connection.
     // After 08007, the COMMIT may have succeeded.
     const bool is_lost = sqlstate == "08006" || sqlstate.starts_with("57P");
-    return is_conflict || is_lost;
+    return is_conflict(sqlstate) || is_lost;
 }
 
 bool helps_later(std::string_view sqlstate) {

@@ -173,7 +173,7 @@ public:
         if (!given.may_be_final() || response_.boolean("temporary")) {
             return {"send"};
         }
-        if (claim_.boolean("is_form")) {
+        if (claim_.boolean("is_form") && !given.is_declared_final) {
             return {"send"};  // do not store the error, because the corrected form comes with the same key
         }
         if (std::ranges::any_of(sqlstates, is_temporary)) {

@@ -68,7 +68,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_has_temporary_error(jsonb) IS
 --   success         a 2xx other than an HTML page, which is stored
 --   page            an HTML page with a 2xx, or a redirect, which is not stored. Its handler may
 --                   have rejected a form, or set a cookie that a replay would lack
---   final_error     an error that is stored, unless the key comes from a form
+--   final_error     an error that is stored. With the key of a form, only if it is declared final
 --   other           any other error, which is not stored
 --
 -- change says what happens to the key's row:
@@ -166,7 +166,9 @@ BEGIN
     reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
     change := 'keep_unmarked';
 
-  ELSIF can_be_stored AND (kind = 'success' OR kind = 'final_error' AND NOT claim ? 'is_form') THEN
+  ELSIF can_be_stored AND (kind = 'success'
+    OR kind = 'final_error' AND (NOT claim ? 'is_form' OR response @> '{"final": true}'))
+  THEN
     reply := 'store';
 
   ELSIF status < 400 OR claim ? 'replaced_draft' THEN

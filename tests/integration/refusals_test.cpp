@@ -48,6 +48,22 @@ TEST_F(OnRefusal, CommitsAloneForEachErrorThatIsNotStored) {
     EXPECT_EQ(keys(), 0);
 }
 
+TEST_F(OnRefusal, IsTriedAgainAfterAConflict) {
+    const auto conflicting = [](int times) -> Work {
+        return [times, runs = std::make_shared<int>(0)](Transaction& transaction) {
+            audit(transaction);
+            if (++*runs <= times) {
+                transaction.execute("DO 'BEGIN RAISE serialization_failure; END'");
+            }
+        };
+    };
+    EXPECT_EQ(send(request(""), refusing(422, conflicting(3))).status, 422);
+    EXPECT_EQ(send(request(new_key()), refusing(401, conflicting(3))).status, 401);
+    EXPECT_EQ(send(request(new_key()), refusing(422, conflicting(3))).status, 422);
+    EXPECT_EQ(send(request(new_key()), refusing(401, conflicting(4))).status, 503);
+    EXPECT_EQ(notes(), "audit,audit,audit");
+}
+
 TEST_F(OnRefusal, DoesNotRunAfterASuccessOrAFailure) {
     EXPECT_EQ(send(request(new_key()), refusing(201)).status, 201);
     EXPECT_EQ(send(request(new_key()), refusing(503)).status, 503);
