@@ -14,15 +14,6 @@
 namespace idempotency {
 namespace {
 
-std::string with_each_replaced(std::string_view text, std::string_view old, std::string_view replacement) {
-    std::string result;
-    for (std::size_t found = 0; (found = text.find(old)) != std::string_view::npos;) {
-        result.append(text.substr(0, found)).append(replacement);
-        text.remove_prefix(found + old.size());
-    }
-    return result.append(text);
-}
-
 /// Browsers escape three characters in the names of an upload, and only some parsers undo that.
 std::string without_browser_escapes(std::string_view name) {
     return with_each_replaced(with_each_replaced(with_each_replaced(name, "%22", "\""), "%0D", "\r"), "%0A", "\n");

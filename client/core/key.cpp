@@ -57,6 +57,9 @@ Uuid Uuid::of(std::string_view kind, std::string_view id) {
 }
 
 std::optional<Uuid> parse_key(std::string_view value, KeyFormat format) {
+    if (value.size() > key_header_size_max) {
+        return std::nullopt;
+    }
     value = trimmed(value);
     const bool is_quoted = value.starts_with('"');
     const std::optional<std::string> text = is_quoted ? unquoted(value) : bare(value);

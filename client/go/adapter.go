@@ -207,5 +207,7 @@ func hasKey(r *http.Request) bool {
 // keyOf returns the header Idempotency-Key. A request that repeats the header has to be refused, so
 // keyOf joins the values with commas, and idempotency_open refuses such a list.
 func keyOf(r *http.Request) string {
-	return strings.Join(r.Header.Values("Idempotency-Key"), ",")
+	const longestHeader = 1024 // PostgreSQL refuses a longer one, so it need not get all of it
+	key := strings.Join(r.Header.Values("Idempotency-Key"), ",")
+	return key[:min(len(key), longestHeader+1)]
 }

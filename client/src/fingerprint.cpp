@@ -23,14 +23,7 @@ std::optional<std::string> without_boundary(const http::Request& request) {
     std::string_view boundary = type.substr(found + std::strlen("boundary="));
     boundary = boundary.starts_with('"') ? boundary.substr(1, boundary.find('"', 1) - 1)
                                          : boundary.substr(0, boundary.find(';'));
-    const std::string delimiter = "--" + std::string(boundary);
-    std::string body;
-    std::size_t from = 0;
-    for (std::size_t at = 0; (at = request.body.find(delimiter, from)) != std::string::npos;
-         from = at + delimiter.size()) {
-        body.append(request.body, from, at - from).append("--");
-    }
-    return body.append(request.body, from);
+    return with_each_replaced(request.body, "--" + std::string(boundary), "--");
 }
 
 IgnoredFields checked(const std::vector<std::string>& pointers) {

@@ -50,7 +50,7 @@ std::string correlation_id_of(const http::Request& request) {
 std::optional<std::string> key_of(const http::Request& request, std::string_view header) {
     std::optional<std::string> key;
     for (const std::string_view line : request.headers.all(header)) {
-        key = key ? *key + ", " + std::string(line) : std::string(line);
+        (key ? key->append(", ") : key.emplace()).append(line);
     }
     return key;
 }

@@ -153,10 +153,88 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_is_canonical(json) IS
 'Internal: whether a member or an element is a short value that is written in its canonical form.';
 
+-- Writes a value in one pass over its tokens. That is slower for most documents than the next
+-- function, but takes no longer for deep ones. It keeps the tokens on a stack, and each closing
+-- brace replaces those of its object with their sorted text.
+CREATE FUNCTION @extschema@.idempotency_canonical_tokens(
+  value json, depth integer, is_exact boolean)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+SET plan_cache_mode = force_generic_plan -- a custom plan would copy the stack
+AS $$
+DECLARE
+  max_depth CONSTANT integer := 500; -- another limit would change the fingerprints of stored keys
+  token text;
+  previous_token text;
+  -- The stack has three columns. An entry's member is the index of the name that it belongs to.
+  texts text[];
+  names text[];
+  members integer[];
+  top integer := 0;
+  member integer := 0;
+  braces integer[]; -- for each depth, the index of the opening brace
+  has_duplicate boolean;
+BEGIN
+  FOR token IN
+    SELECT whole[1]
+    FROM regexp_matches(value::text, $re$"(?:[^"\\]|\\.)*"|[][{},:]|[-+.0-9a-zE]+$re$, 'g') AS whole
+  LOOP
+    IF token IN (']', '}') THEN
+      depth := depth - 1;
+    ELSIF depth > max_depth THEN
+      RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
+    ELSIF token IN ('[', '{') THEN
+      braces[depth] := top + 1;
+      depth := depth + 1;
+    ELSIF token = ':' THEN -- the last token was a name, and the one before it a comma or a brace
+      member := top;
+      members[top] := top;
+      names[top] := previous_token::json #>> '{}';
+      texts[top - 1] := '';
+    ELSIF token <> ',' THEN
+      previous_token := token;
+      IF NOT @extschema@.idempotency_is_canonical(token::json) THEN
+        token := @extschema@.idempotency_canonical_value(token::json, 1, is_exact);
+      END IF;
+    END IF;
+
+    IF token = '}' THEN
+      SELECT
+        '{' || coalesce(string_agg(canonical, ',' ORDER BY CASE
+          WHEN name !~ E'[\\uE000-\\U0010FFFF]' THEN name
+          ELSE @extschema@.idempotency_canonical_sort_key(name)
+        END COLLATE "C"), '') || '}',
+        count(*) > count(DISTINCT name)
+      INTO token, has_duplicate
+      FROM (
+        SELECT names[members[n]] AS name, string_agg(texts[n], '' ORDER BY n) AS canonical
+        FROM generate_series(braces[depth] + 1, top) AS n
+        GROUP BY members[n]) AS object_members;
+      IF has_duplicate THEN
+        RAISE duplicate_json_object_key_value USING MESSAGE = 'duplicate member name';
+      END IF;
+      FOR n IN braces[depth]..top LOOP
+        texts[n] := NULL;
+      END LOOP;
+      top := braces[depth] - 1;
+      member := members[top + 1];
+    END IF;
+    top := top + 1;
+    texts[top] := token;
+    members[top] := member;
+  END LOOP;
+  RETURN array_to_string(texts, '');
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_tokens(json, integer, boolean) IS
+'Internal: writes a deeply nested JSON value as canonical JSON.';
+
 -- Each level of a recursion holds copies of its text, so a plain recursion would need depth times
 -- size in memory. Here a child with more than half of the text leaves a gap, which the next round
 -- of the loop fills. The function calls itself only for the other children, so the text halves with
--- each call. Short children never leave a gap, because a call is faster.
+-- each call. Short children never leave a gap, because a call is faster. Each level parses its text
+-- again, so from the ninth level on we go by tokens.
 CREATE FUNCTION @extschema@.idempotency_canonical_value(
   value json, depth integer, is_exact boolean)
 RETURNS text
@@ -164,7 +242,6 @@ LANGUAGE plpgsql IMMUTABLE
 AS $$
 DECLARE
   gap CONSTANT text := E'\x01'; -- canonical JSON has no control characters
-  max_depth CONSTANT integer := 500; -- another limit would change the fingerprints of stored keys
   before_gap text;
   after_gap text;
   size_limit integer; -- at most one child is larger
@@ -173,8 +250,9 @@ DECLARE
   has_duplicate boolean;
 BEGIN
   LOOP
-    IF depth > max_depth THEN
-      RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
+    IF depth > 8 AND json_typeof(value) IN ('object', 'array') THEN
+      canonical := @extschema@.idempotency_canonical_tokens(value, depth, is_exact);
+      EXIT;
     END IF;
     CASE json_typeof(value)
       WHEN 'string' THEN
@@ -198,8 +276,7 @@ BEGIN
               ELSE @extschema@.idempotency_canonical_string(name)
             END || ':' || CASE
               WHEN pg_column_size(member) > size_limit THEN gap
-              WHEN depth < max_depth AND @extschema@.idempotency_is_canonical(member)
-              THEN member::text
+              WHEN @extschema@.idempotency_is_canonical(member) THEN member::text
               ELSE @extschema@.idempotency_canonical_value(member, depth + 1, is_exact)
             END,
             ','
@@ -220,7 +297,7 @@ BEGIN
           '[' || coalesce(string_agg(
             CASE
               WHEN pg_column_size(item) > size_limit THEN gap
-              WHEN depth < max_depth AND @extschema@.idempotency_is_canonical(item) THEN item::text
+              WHEN @extschema@.idempotency_is_canonical(item) THEN item::text
               ELSE @extschema@.idempotency_canonical_value(item, depth + 1, is_exact)
             END,
             ',' ORDER BY number), '') || ']',

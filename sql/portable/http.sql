@@ -28,11 +28,16 @@ DECLARE
 BEGIN
   IF @extschema@.idempotency_is_uuidv7(value) THEN
     RETURN value::uuid;
+  ELSIF octet_length(value) > 1024 THEN -- the libraries cut a longer value off
+    RETURN NULL;
   END IF;
 
   bare := btrim(value, E' \t');
   is_quoted := bare LIKE '"%';
   IF is_quoted THEN
+    IF length(regexp_replace(bare, $re$^"(?:[^"\\]|\\.)*"$re$, '')) > 255 THEN
+      RETURN NULL; -- the parameters are too long
+    END IF;
     -- Parse a quoted header value with optional parameters (RFC 9651), such as "abc";n=1. The first
     -- line of the pattern matches the quoted key, and the second a parameter's name. The further
     -- lines match the types that a parameter's value can have.

@@ -95,5 +95,16 @@ for installation in extension portable; do
     ends_with 3 'due to statement timeout' with_request "$installation" "$(nested 499 '[' "repeat('1e-7,', 3000000) || '0'" ']')" \
     "SET statement_timeout = '20ms'; SELECT idempotency_fingerprint('POST', '/', body) FROM request"
 done
+
+# Parsing the text again at each level would take about 15 times as long.
+depth_costs_no_time() {
+  local numbers="'[' || repeat('1,', 50000) || '1]'"
+  cpu_ticks_for() { # SQL-FOR-THE-BODY
+    local ticks="SELECT f[14]::integer + f[15]::integer FROM string_to_array(pg_read_file('/proc/self/stat'), ' ') AS f"
+    sql portable "SELECT FROM idempotency_fingerprint('POST', '/', $1)" "$ticks"
+  }
+  [ "$(cpu_ticks_for "$(nested 490 '[' "$numbers" ']')")" -lt $((6 * $(cpu_ticks_for "$numbers"))) ]
+}
+test_that 'portable: deep arrays take about as long as flat ones' depth_costs_no_time
 test_that 'portable: a large value below 500 arrays is hashed as it is' \
   has_fingerprint_of portable "$(nested 500 '[ ' "to_json(repeat('x', 2000))::text" ']')" body

@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include <cstdlib>
+#include <ctime>
 #include <fstream>
 #include <nlohmann/json.hpp>
 #include <stdexcept>
@@ -81,6 +82,16 @@ TEST(HttpFingerprint, ParsedPartsGiveTheSameAsTheBytes) {
 TEST(HttpFingerprint, PassesOverHeaderParametersWithoutAValue) {
     const std::string upload = "--B\r\nContent-Disposition: form-data; flag; name=\"sku\"\r\n\r\nA\r\n--B--\r\n";
     EXPECT_EQ(cover_body("multipart/form-data;; boundary=B", upload).text, "field 6:sku[0] 1:A\n");
+}
+
+// A search that starts over after each mismatch takes minutes here.
+TEST(HttpFingerprint, FindsALongBoundaryInLinearTime) {
+    const std::string hyphens(8'000'000, '-');
+    const std::string boundary = hyphens.substr(0, 500'000) + 'x';
+    const std::clock_t began = std::clock();
+    EXPECT_TRUE(cover_body("multipart/form-data; boundary=" + boundary, hyphens + boundary + 'y').text ==
+                hyphens + 'y');
+    EXPECT_LT(std::clock() - began, 10 * CLOCKS_PER_SEC);
 }
 
 TEST(HttpFingerprint, IgnoresAMemberAtTheGreatestDepth) {

@@ -16,6 +16,7 @@ import { fingerprintsOf } from './node_modules/pg-idempotency/src/http/body.js';
 import { coveredBody, coveredForm, fingerprintOf } from 'pg-idempotency/fingerprint';
 import { jsonOf } from './node_modules/pg-idempotency/src/http/parsed.js';
 import { uploadBoundaryOf } from './node_modules/pg-idempotency/src/fingerprint/parts.js';
+import { splitAtBoundary } from './node_modules/pg-idempotency/src/fingerprint/split.js';
 import { coveredStream, readUploadStream } from './node_modules/pg-idempotency/src/http/upload.js';
 
 const vectorsIn = async (name) => JSON.parse(await readFile(`tests/vectors/${name}.json`, 'utf8'));
@@ -145,6 +146,26 @@ const randomRequests = fc.record({
   damage: fc.option(fc.tuple(fc.nat(), fc.nat(255)), { freq: 2 }),
   target: fc.constantFrom('/a', '/a?', '/a%2F?b=%20&a', '/a??'),
   ignoredFields: fc.subarray(['/a', '/b/a', '/*/0/a']),
+});
+
+test('a long boundary splits a text as a short one would', () => {
+  const letters = fc.string({ unit: fc.constantFrom('a', 'b'), minLength: 1, maxLength: 4 });
+  const property = fc.property(letters, letters, fc.array(fc.nat(2)), (unit, end, choices) => {
+    const delimiter = unit.repeat(251) + end;
+    const text = choices.map((choice) => [delimiter, unit.repeat(100), end][choice]).join('');
+    assert.deepEqual(splitAtBoundary(text, delimiter), text.split(delimiter));
+  });
+  fc.assert(property, { seed: 1 });
+});
+
+// A search that starts over after each mismatch takes minutes here.
+test('a long boundary is found in linear time', async () => {
+  const body = Buffer.alloc(1_000_000, '-');
+  const contentType = `multipart/form-data; boundary=x${'-'.repeat(16_000)}`;
+  const began = process.cpuUsage();
+  assert.ok(body.equals(coveredBody({ body, contentType })));
+  assert.ok(body.equals(await buffer(coveredStream([body], contentType))));
+  assert.ok(process.cpuUsage(began).user < 5e6);
 });
 
 test('random requests have the fingerprint that the C++ tool prints', async () => {

@@ -71,6 +71,24 @@ class FingerprintTest < Minitest::Test
     end
   end
 
+  def test_a_long_boundary_splits_a_text_as_a_short_one_would
+    random = Random.new(1)
+    200.times do
+      unit, last = Array.new(2) { Array.new(random.rand(1..4)) { 'ab'[random.rand(2)] }.join }
+      delimiter = (unit * 251) + last
+      text = Array.new(10) { [delimiter, unit * 100, last].sample(random: random) }.join
+      assert_equal text.split(delimiter, -1), Internal::Delimiter.new(delimiter).split(text)
+    end
+  end
+
+  # A search that starts over after each mismatch takes a minute here.
+  def test_a_long_boundary_is_found_in_linear_time
+    body = '-' * 4_000_000
+    began = Process.clock_gettime(Process::CLOCK_PROCESS_CPUTIME_ID)
+    assert body == covered("multipart/mixed; boundary=#{'-' * 1_000_000}x", body)
+    assert_operator Process.clock_gettime(Process::CLOCK_PROCESS_CPUTIME_ID) - began, :<, 15
+  end
+
   private
 
   def vectors(name) = JSON.parse(File.read(File.join(Server::ROOT, 'tests/vectors', name)))

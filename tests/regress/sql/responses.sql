@@ -97,6 +97,9 @@ SET idempotency.key_format = text;
 SELECT value, idempotency_key_of_header(value) = idempotency_key(text) FROM (VALUES
   ('"foo \"bar\" \\ baz"', 'foo "bar" \ baz'), ('"order;7"', 'order;7'), ('order;7', 'order;7'), ('"a";*k=?0;d=@1659578233;e=:aGk=:;f=-1.25;g=%"f%c3%bc"; h="x;\"y"', 'a'),
   ('"foo \,"', ''), ('"a" ;b', ''), ('"a";b=?2', ''), ('"a", "b"', ''), ('"fü"', ''), ('a b', ''), ('a,b', ''), ('', '')) AS header (value, text);
+-- Parameters can have 255 characters, and the whole value 1,024.
+SELECT length, idempotency_key_of_header('"a"' || rpad(';b=', length, 'c')) IS NOT NULL FROM unnest(ARRAY[255, 256]) AS length;
+SELECT length, idempotency_key_of_header(rpad('a', length)) IS NOT NULL FROM unnest(ARRAY[1024, 1025]) AS length;
 RESET idempotency.key_format;
 DELETE FROM idempotency_keys;
 DROP FUNCTION respond, write_note;

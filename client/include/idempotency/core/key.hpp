@@ -1,6 +1,7 @@
 // Idempotency keys: reading the header, and making a key from other values.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <optional>
 #include <span>
@@ -17,6 +18,9 @@ enum class KeyFormat : std::uint8_t {
     uuid,    ///< any UUID but the nil one
     text,  ///< 1 to 255 visible characters, and spaces in quotes; a UUID stays itself, anything else becomes derived_key of it
 };
+
+/// The longest value of the header, with its quotes, its parameters and the spaces around it.
+inline constexpr std::size_t key_header_size_max = 1024;
 
 /// Reads the value of an Idempotency-Key header, bare or as a quoted string (RFC 9651 section 3.3.3), whose parameters are ignored. Spaces and tabs
 /// around it are allowed. A list of two keys, as some servers join two header lines, is refused. A quoted number of up to 20 digits, which some browsers

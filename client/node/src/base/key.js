@@ -86,12 +86,17 @@ function principalOf(user, tenant) {
   return isUuid(user) ? id : derivedKey('user', id);
 }
 
+const LONGEST_HEADER = 1024;
+
 /**
- * JSON in PostgreSQL has no NUL. The server refuses a key with the replacement character.
+ * JSON in PostgreSQL has no NUL, and a key that is far too long need not get there whole. The
+ * server refuses the result as it would the original.
  * @param {unknown} key
  */
 const passable = (key) =>
-  typeof key === 'string' ? key.replace(/\0|\P{ASCII}/gu, '\ufffd') : '\ufffd';
+  typeof key === 'string'
+    ? key.slice(0, LONGEST_HEADER + 1).replace(/\0|\P{ASCII}/gu, '\ufffd')
+    : '\ufffd';
 
 module.exports = {
   NIL,

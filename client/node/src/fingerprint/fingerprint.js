@@ -6,6 +6,7 @@ const { createHash } = require('node:crypto');
 const { canonicalJson } = require('./canonical.js');
 const { joinHashes, quoteLongNumbers } = require('./long_numbers.js');
 const { boundaryOf, bytesOf, percentDecoded, readForm, splitOnce } = require('./parts.js');
+const { splitAtBoundary } = require('./split.js');
 
 /** @typedef {import('./parts.js').Form} Form */
 /** @typedef {{ method: string, path: string, query?: string }} Target */
@@ -139,7 +140,10 @@ function coveredBody({ body, contentType = '', ignoredFields = [] }) {
   if (form) return coveredForm(form, ignoredFields);
   const boundary = boundaryOf(contentType);
   if (!boundary) return body;
-  return Buffer.from(body.toString('latin1').replaceAll(`--${boundary}`, '--'), 'latin1');
+  return Buffer.from(
+    splitAtBoundary(body.toString('latin1'), `--${boundary}`).join('--'),
+    'latin1',
+  );
 }
 
 /** @param {Target} target */

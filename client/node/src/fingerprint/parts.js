@@ -2,6 +2,7 @@
 // Reads the parts of a form or an upload from its bytes. In this file and in fingerprint.js, a
 // string holds one byte in each character, so that no charset gets in the way.
 const { createHash } = require('node:crypto');
+const { splitAtBoundary } = require('./split.js');
 
 /** @typedef {{ name: string, value: string }} Field */
 /** @typedef {{ name: string, fileName: string, sha256: string }} File */
@@ -129,7 +130,7 @@ function addPart(form, { name, fileName, content }, sha256Of) {
 function readUpload(body, boundary) {
   /** @type {Form} */
   const form = { fields: [], files: [] };
-  for (const piece of `\r\n${body}`.split(`\r\n--${boundary}`).slice(1)) {
+  for (const piece of splitAtBoundary(`\r\n${body}`, `\r\n--${boundary}`).slice(1)) {
     if (piece.startsWith('--')) return form;
     const part = readPart(piece);
     if (!part) break;

@@ -3,6 +3,7 @@
 // for a body that is in memory.
 const { createHash } = require('node:crypto');
 const { addPart, boundaryOf, readPart, uploadBoundaryOf } = require('../fingerprint/parts.js');
+const { splitAtBoundary } = require('../fingerprint/split.js');
 const { BODY_MAX } = require('./held.js');
 const { Spool, chunksOf, tooMuchText } = require('./spool.js');
 
@@ -37,7 +38,7 @@ const copyOf = (slice) => Buffer.from(slice, 'latin1').toString('latin1');
 async function* splitAt(chunks, delimiter, start = '') {
   let rest = start;
   for await (const chunk of chunks) {
-    const texts = (rest + chunk.toString('latin1')).split(delimiter);
+    const texts = splitAtBoundary(rest + chunk.toString('latin1'), delimiter);
     const last = /** @type {string} */ (texts.pop());
     // The next chunk may complete a delimiter.
     const end = Math.max(0, last.length - delimiter.length + 1);

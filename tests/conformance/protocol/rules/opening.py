@@ -3,6 +3,7 @@
 import json
 import uuid
 
+from proxy import FORBIDDEN
 from rules import rule, rule_for_both
 from script import COUNT, GATE, ORDER, action, failure, in_attempts, script, sql, write
 from trial import DAY, Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
@@ -74,6 +75,14 @@ def empty_key_gets_400(t: Trial, route: str) -> None:
 @rule()
 def key_that_is_not_ascii_gets_400(t: Trial) -> None:
     expect_problem(t.post(key=t.key + "\xff\xfe"), 400, "validation_failed")
+
+
+@rule_for_both("proxy")
+def key_that_is_far_too_long_does_not_reach_the_database(t: Trial, route: str) -> None:
+    t.expect_proxy(route)
+    key = t.key.ljust(2000) + FORBIDDEN.decode()
+    expect_problem(t.post(ORDER, route, key=key), 400, "validation_failed")
+    t.expect_attempts(0)
 
 
 @rule()

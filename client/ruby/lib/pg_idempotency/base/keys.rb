@@ -4,6 +4,7 @@ require 'securerandom'
 
 class PgIdempotency
   module Keys
+    LONGEST_HEADER = 1024
     UUID = /\A\h{8}(-\h{4}){3}-\h{12}\z/
     MEMORY_ADDRESS = /#<.*:0x\h+/
 
@@ -39,8 +40,11 @@ class PgIdempotency
     end
 
     # JSON in PostgreSQL cannot hold NUL or arbitrary bytes, so NUL and bytes above ASCII become the
-    # replacement character. The server then refuses the key.
-    def passable(key) = key.b.gsub(/[^\x01-\x7f]/n, "\uFFFD".b).force_encoding(Encoding::UTF_8)
+    # replacement character. A key that is far too long is cut off. The server refuses both.
+    def passable(key)
+      start = key.b.byteslice(0, LONGEST_HEADER + 1)
+      start.gsub(/[^\x01-\x7f]/n, "\uFFFD".b).force_encoding(Encoding::UTF_8)
+    end
 
     # Whether the text of a value stays the same for one user, and differs between users. The
     # default text of a record does not, because it is the record's address in memory.

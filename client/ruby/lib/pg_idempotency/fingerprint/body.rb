@@ -4,6 +4,7 @@ require 'cgi/util' if RUBY_VERSION < '3.5'
 require 'pg_idempotency/fingerprint/body_limits'
 require 'pg_idempotency/fingerprint/canonical_json'
 require 'pg_idempotency/fingerprint/field_search'
+require 'pg_idempotency/fingerprint/delimiter'
 require 'pg_idempotency/fingerprint/form_lines'
 require 'pg_idempotency/fingerprint/input'
 require 'pg_idempotency/fingerprint/long_numbers'
@@ -53,7 +54,7 @@ class PgIdempotency
       return json if json
       return FormLines.of(urlencoded_parts, @pointers) if @media_type == URLENCODED
 
-      multipart? ? @input.bytes.gsub(delimiter, '--') : @input.bytes
+      multipart? ? delimiter.split(@input.bytes).join('--').b : @input.bytes
     end
 
     def json_or_bytes = @input.long? ? @input : json || @input.bytes
@@ -61,7 +62,7 @@ class PgIdempotency
     private
 
     def upload? = @media_type == UPLOAD && multipart?
-    def delimiter = "--#{@boundary}".b
+    def delimiter = Delimiter.new("--#{@boundary}".b)
 
     def long_covered
       @limits.check(:form_text, length) if @media_type == URLENCODED

@@ -46,14 +46,14 @@ class PgIdempotency
       end
     end
 
-    # The chunks, with the replacement in place of each occurrence of the string.
-    def replacing(string, replacement)
+    # The chunks, with the replacement in place of each occurrence of the Delimiter.
+    def replacing(delimiter, replacement)
       Enumerator.new do |chunks|
         rest = ''.b
         each do |chunk|
-          *complete, last = (rest + chunk).split(string, -1)
+          *complete, last = delimiter.split(rest + chunk)
           complete.each { |piece| chunks << piece << replacement }
-          undecided = [last.bytesize, string.bytesize - 1].min
+          undecided = [last.bytesize, delimiter.bytesize - 1].min
           chunks << last.byteslice(0, last.bytesize - undecided)
           rest = last.byteslice((last.bytesize - undecided)..)
         end

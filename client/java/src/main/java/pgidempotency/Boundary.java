@@ -25,14 +25,16 @@ final class Boundary {
       return;
     }
     String delimiter = "--" + parameter.group(parameter.group(1) == null ? 2 : 1);
+    // A client chooses its boundary, and unlike String.indexOf, a literal pattern takes linear
+    // time.
+    Pattern literal = Pattern.compile(delimiter, Pattern.LITERAL);
     String rest = ""; // the end of the last buffer, where a delimiter may have begun
     byte[] buffer = new byte[BUFFER_SIZE];
     for (int count = upload.read(buffer); count >= 0; count = upload.read(buffer)) {
       String text = rest + new String(buffer, 0, count, ISO_8859_1);
       int start = 0;
-      for (int at = text.indexOf(delimiter); at >= 0; at = text.indexOf(delimiter, start)) {
-        out.write((text.substring(start, at) + "--").getBytes(ISO_8859_1));
-        start = at + delimiter.length();
+      for (Matcher found = literal.matcher(text); found.find(); start = found.end()) {
+        out.write((text.substring(start, found.start()) + "--").getBytes(ISO_8859_1));
       }
       int end = Math.max(start, text.length() - delimiter.length() + 1);
       out.write(text.substring(start, end).getBytes(ISO_8859_1));

@@ -16,6 +16,8 @@ record Opening(Sender sender, String key, String action, Hash hash, Duration ttl
   private static final Pattern UUID_TEXT =
       Pattern.compile("\\p{XDigit}{8}(-\\p{XDigit}{4}){3}-\\p{XDigit}{12}");
   private static final Pattern BEYOND_ASCII = Pattern.compile("\\P{ASCII}");
+  // PostgreSQL refuses a longer key, so it need not get all of it.
+  private static final int LONGEST_HEADER = 1024;
 
   static boolean isUuid(String text) {
     return UUID_TEXT.matcher(text).matches();
@@ -47,7 +49,8 @@ record Opening(Sender sender, String key, String action, Hash hash, Duration ttl
       members.put("tenant", tenant());
     }
     if (key != null) {
-      members.put("key", BEYOND_ASCII.matcher(key).replaceAll("\ufffd"));
+      String start = key.substring(0, Math.min(key.length(), LONGEST_HEADER + 1));
+      members.put("key", BEYOND_ASCII.matcher(start).replaceAll("\ufffd"));
     }
     members.put("existing_handler", true);
     members.put("action", action);
