@@ -5,7 +5,7 @@ package idempotency
 import "fmt"
 
 const (
-	neededMajor, neededMinor = 2, 0
+	neededMajor, neededMinor = 2, 1
 
 	readVersion = "SELECT @schema@.idempotency_version()"
 )

@@ -9,7 +9,7 @@
 namespace idempotency::store {
 namespace {
 
-constexpr const char* oldest_version = "2.0";
+constexpr const char* oldest_version = "2.1";
 
 /// The major and the minor number, so that 2.10 sorts after 2.9.
 std::pair<int, int> numbers_of(const std::string& version) {

@@ -14,9 +14,9 @@ TEST_F(OwnKeyedRequest, IsRefusedUntilTheDatabaseIsUpdated) {
         auto transaction = idempotency::Transaction::begin(loan.connection);
         return !begin_request(transaction, {*actor.principal_id, new_key(), "orders.create", {}});
     };
-    EXPECT_THAT([&] { return begins_on("1.11"); },
+    EXPECT_THAT([&] { return begins_on("2.0"); },
                 ::testing::ThrowsMessage<idempotency::Error>(::testing::HasSubstr("pg_idempotency setup")));
-    EXPECT_TRUE(begins_on("2.0"));
+    EXPECT_TRUE(begins_on("2.1"));
 }
 
 TEST_F(EmptyDatabase, FindsTheFunctionsInASchemaOfTheirOwn) {

@@ -28,7 +28,7 @@ inline const Actor user = Actor::of("4711");
 inline const Values schema_row{"\"Own\"", std::nullopt, "shop", std::nullopt};
 
 /// The row of the query that reads the settings.
-inline Values settings_row(const std::string& wait_ms = "250", const std::string& version = "2.0") {
+inline Values settings_row(const std::string& wait_ms = "250", const std::string& version = "2.1") {
     return {wait_ms, "https://example.com/errors#{code}", version};
 }
 

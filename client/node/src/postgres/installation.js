@@ -23,7 +23,7 @@ const FIND_FUNCTION = `SELECT proname, pronamespace::regnamespace,
     pronamespace::regnamespace::text = 'idempotency' DESC
   LIMIT 1`;
 
-const NEEDED_VERSION = '2.0';
+const NEEDED_VERSION = '2.1';
 const REMEDY = 'Run: npx pg-idempotency install, or call install() in a migration.';
 const NO_FUNCTIONS = 'the functions of pg_idempotency are missing in this database';
 // The function, or its schema, does not exist.

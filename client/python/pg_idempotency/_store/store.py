@@ -16,7 +16,7 @@ Members = dict[str, Any]
 # Runs a statement with parameters such as :name, and returns its rows.
 Query = Callable[[str, Mapping[str, object]], Sequence[Sequence[Any]]]
 
-NEEDED_VERSION = "2.0"
+NEEDED_VERSION = "2.1"
 OTHER_SECRET = "other_secret"  # the reason of a 409 for a key that we cannot read
 
 # An installation that is too old can lack idempotency_open, and still tell us its version.

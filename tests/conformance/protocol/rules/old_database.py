@@ -11,7 +11,7 @@ from rules import rule_for_both
 from script import ORDER
 from trial import Trial, expect
 
-OLD_VERSION = "1.11"
+OLD_VERSION = "2.0"
 
 
 @contextmanager

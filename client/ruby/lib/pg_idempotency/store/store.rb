@@ -10,7 +10,7 @@ require 'pg_idempotency/store/turns'
 class PgIdempotency
   # A Store stands for the installed functions and tables in the database of one connection pool.
   class Store
-    NEEDED_VERSION = '2.0'.freeze
+    NEEDED_VERSION = '2.1'.freeze
     NEEDS_UPDATE = "This gem needs pg_idempotency #{NEEDED_VERSION} or later, but %<found>s. To " \
                    'install or update it, run "rails generate pg_idempotency:install" and ' \
                    '"rails db:migrate", or "pg_idempotency setup DATABASE", or call ' \

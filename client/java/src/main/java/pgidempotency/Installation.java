@@ -8,7 +8,7 @@ final class Installation {
   static final String FIRST_VERSION = "1.0";
   static final String READ_VERSION = "SELECT %s.idempotency_version()";
 
-  private static final Version NEEDED = Version.parse("2.0");
+  private static final Version NEEDED = Version.parse("2.1");
   private static final String FIND_FUNCTION =
       """
       SELECT proname::text AS function, pronamespace::regnamespace::text AS schema,
