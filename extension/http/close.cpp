@@ -30,7 +30,7 @@ constexpr Members::Known response_members[] = {
     {"status", number},      {"headers", object},     {"sqlstates", strings},  {"undone", boolean},
     {"secret", boolean},     {"resource_id", string}, {"has_effect", boolean}, {"temporary", boolean},
     {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean},
-    {"final", boolean}};
+    {"final", boolean},      {"steps", strings},      {"size", number}};
 
 /// Whether the SQLSTATE is a conflict with another transaction, after which a new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {
@@ -183,7 +183,7 @@ public:
             return {"undo"};
         }
         require_undone();
-        return store(given);
+        return has_missed_step() ? Next{"send"} : store(given);
     }
 
     [[nodiscard]] Next after_step(const HandlerResponse& result) const {
@@ -206,6 +206,23 @@ private:
         }
         forbid_writes();
         return with_response("commit", {given.status, end.headers, end.new_body});
+    }
+
+    /// Whether the request has a finished step that this attempt has not reached. The request then stays unfinished,
+    /// because a refusal would hide that step, which may have charged a card.
+    [[nodiscard]] bool has_missed_step() const {
+        if (!claim_.boolean("has_steps")) {
+            return false;
+        }
+        if (!response_.contains("steps")) {
+            return !response_.boolean("has_effect");
+        }
+        static pg::Statement statement("SELECT WHERE %s.idempotency_has_missed_step($1, $2, $3)");
+        const char* const schema = schema_of(function_);
+        const pg::Spi spi;
+        return statement.execute(schema,
+                                 {keys_parameter(schema), {JSONBOID, claim_.datum()}, {JSONBOID, response_.datum()}},
+                                 pg::Sees::now) > 0;
     }
 
     /// Collects what labels::end_form() needs.

@@ -37,6 +37,7 @@ public:
     Members(const char* argument, std::optional<Datum> object, std::span<const Known> known,
             Unknown unknown = Unknown::refused);
 
+    [[nodiscard]] bool contains(std::string_view name) const { return find(name) != nullptr; }
     [[nodiscard]] std::optional<std::string_view> string(std::string_view name) const;
     [[nodiscard]] std::string_view required_string(std::string_view name) const;
     [[nodiscard]] std::vector<std::string_view> strings(std::string_view name) const;

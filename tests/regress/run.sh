@@ -44,7 +44,7 @@ case $suite in
   partitioned)
     new_database partitioned migrations migrations/partitioned
     add_helpers
-    run_tests regress/pg_regress --use-existing claims request protocol steps unfinished cookies own_commits old_attempt mark_first redirects sealed long_numbers lost_mark lookup resolve open_cases settle stored_secrets deleted_principal erase
+    run_tests regress/pg_regress --use-existing claims request protocol steps unfinished refusal_after_steps cookies own_commits old_attempt mark_first redirects sealed long_numbers lost_mark lookup resolve open_cases settle stored_secrets deleted_principal erase
     ;;
   schema)
     for installation in extension portable; do

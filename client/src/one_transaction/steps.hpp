@@ -22,6 +22,7 @@ public:
     void admit(std::string_view name);
 
     void add_done(std::string name) { done_.push_back(std::move(name)); }
+    [[nodiscard]] const std::vector<std::string>& names() const noexcept { return done_; }
     [[nodiscard]] std::size_t count() const noexcept { return done_.size(); }
     /// Forgets all but the first `count` completed steps. A step's code can call other steps. Before we repeat a step,
     /// we pass the count() from its start, so that those nested steps can run again.

@@ -128,6 +128,11 @@ class Context {
     this.idempotency = idempotency;
   }
 
+  /** Whether an earlier attempt had finished steps of this request when the handler began. */
+  get isResumed() {
+    return JSON.parse(this.#claim ?? '{}').has_steps === true;
+  }
+
   /**
    * Before the handler runs.
    * @param {Transaction | undefined} transaction none with own commits

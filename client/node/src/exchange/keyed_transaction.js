@@ -198,6 +198,7 @@ class KeyedRequest {
     this.#ourHeaders = ourHeaders;
     if (sqlstates.length > 0) response.sqlstates = sqlstates;
     if (hasEffect || !hooks.isEmpty) response.has_effect = true;
+    if (result.status >= 400 && context.isResumed) response.steps = context.steps?.names ?? [];
     return { response, body, hooks };
   }
 

@@ -49,6 +49,11 @@ class Steps {
     this.#keyed = keyed;
   }
 
+  /** The steps that the handler has reached. */
+  get names() {
+    return [...this.#names];
+  }
+
   get hasBegun() {
     return this.#names.size > 0;
   }

@@ -128,6 +128,8 @@ class Steps[R: FrameworkResponse]:
         async def operation(attempt: Attempt[HandlerResponse[R]]) -> Facts:
             attempt.hooks, attempt.has_secret = outside.hooks, outside.has_secret
             facts = self._handling.finish(self._request, attempt, response)
+            if json.loads(outside.claim or "{}").get("has_steps"):  # of an earlier attempt
+                facts = Facts(facts.members | {"steps": list(self._names)}, facts.body)
             return facts.adding(has_effect=self._has_effect)
 
         await self._handling.runner.query(self._database.discard_open_work)

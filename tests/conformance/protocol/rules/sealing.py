@@ -231,3 +231,21 @@ def passed_on_request_in_progress_is_not_stored(t: Trial, route: str) -> None:
     response = t.post(script(status=409, body=body), route)
     expect((response.status, response.body), (409, body), "response")
     expect_fresh(t.post(ORDER, route))
+
+
+# A rollback takes this setting back. Compressed, the text is far below it.
+LOW_LIMIT = sql("SET idempotency.response_limit = '1kB'")
+LONG_TEXT = action("query", "SELECT repeat('x', 2000)")
+
+
+@rule("sealing")
+def response_limit_counts_a_response_before_compression(t: Trial) -> None:
+    expect(t.post(script(write(), LOW_LIMIT, LONG_TEXT)).status, 500, "status")
+    t.expect_nothing_committed()
+
+
+@rule("sealing", "steps")
+def response_limit_counts_a_step_before_compression(t: Trial) -> None:
+    response = t.post(script(step("order", write(), LOW_LIMIT, LONG_TEXT)), "/steps")
+    expect(response.status, 500, "status")
+    t.expect_nothing_committed()

@@ -2,12 +2,13 @@
 
 from proxy import LOSE_REPLY
 from rules import rule
-from script import COUNT, GATE, HTML, RANDOM, THROW
+from script import COUNT, GATE, HTML, RANDOM, THROW, Action
 from script import action, failure, hook, in_attempts, notice, script, sql, step, write
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay
 
 RESERVE = step("reserve", write("reserve"))
 CHARGE = step("charge", write("charge"))
+PROBLEM = [("Content-Type", "application/problem+json")]
 
 
 @rule("steps")
@@ -108,6 +109,41 @@ def final_error_keeps_the_steps(t: Trial) -> None:
     expect_fresh(first, 409)
     expect_replay(t.post(script(RESERVE, CHARGE), "/steps"), first)
     t.expect_effects("reserve")
+
+
+def expect_unfinished_after_refusal(t: Trial, *reached: Action) -> None:
+    """The first attempt fails after its charge, and the retry is refused before that step."""
+    listed = "SELECT finished_steps FROM idempotency_unfinished_requests() WHERE key = %s"
+    expect_fresh(t.post(script(RESERVE, CHARGE, THROW), "/steps"), 500)
+    expect_fresh(t.post(script(*reached, status=403, headers=PROBLEM), "/steps"), 403)
+    expect(t.value(listed, t.key), ["reserve", "charge"], "steps of the unfinished request")
+    expect_fresh(t.post(script(RESERVE, CHARGE), "/steps"))
+
+
+@rule("steps")
+def refusal_before_the_first_finished_step_is_not_final(t: Trial) -> None:
+    expect_unfinished_after_refusal(t)
+    t.expect_effects("reserve", "charge")
+
+
+@rule("steps", "hooks")
+def hook_does_not_make_a_refusal_final(t: Trial) -> None:
+    expect_unfinished_after_refusal(t, hook())
+
+
+@rule("steps")
+def refusal_between_finished_steps_is_not_final(t: Trial) -> None:
+    expect_unfinished_after_refusal(t, RESERVE)
+    t.expect_effects("reserve", "charge")
+
+
+@rule("steps")
+def refusal_after_all_finished_steps_is_final(t: Trial) -> None:
+    check = step("pr\u00fcfen", write("check"))
+    expect_fresh(t.post(script(RESERVE, check, THROW), "/steps"), 500)
+    first = t.post(script(RESERVE, check, CHARGE, status=409, headers=PROBLEM), "/steps")
+    expect_fresh(first, 409)
+    expect_replay(t.post(script(THROW), "/steps"), first)
 
 
 @rule("steps", "hooks")

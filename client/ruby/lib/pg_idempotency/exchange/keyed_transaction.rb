@@ -62,6 +62,7 @@ class PgIdempotency
       @retry = Retry.new
       @doubt = nil
       @steps = nil
+      @resumed = false # whether an earlier attempt had finished steps when the handler began
     end
 
     # Returns an Outcome that is :committed, :found_committed, :not_stored or :replaced.
@@ -95,6 +96,7 @@ class PgIdempotency
     private
 
     def lend_to(handler, transaction, claim)
+      @resumed = claim.has_steps
       @steps.before_first { transaction.leave }
       handler.prepare(claim: claim, steps: @steps)
       response = transaction.lend { handler.run }
@@ -171,6 +173,7 @@ class PgIdempotency
       facts, body = arguments_for(result)
       facts[:sqlstates] = transaction.sqlstates if transaction.sqlstates.any?
       if result.error?
+        facts[:steps] = @steps.names.map { |name| Request.text(name) } if @resumed
         transaction.undo_and_close(@store.close(claim, facts.merge(undone: true), body))
       else
         facts[:has_effect] = true if transaction.hooks.any?

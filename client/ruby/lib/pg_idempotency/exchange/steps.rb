@@ -51,6 +51,9 @@ class PgIdempotency
     # The exception that ends the request, even if the handler rescues it.
     attr_reader :ending
 
+    # The steps that the handler has reached.
+    attr_reader :names
+
     # Create the object before the request's own transaction begins.
     def initialize(keyed, lease, log)
       @keyed = keyed

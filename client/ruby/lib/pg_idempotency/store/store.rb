@@ -34,12 +34,13 @@ class PgIdempotency
     REPLY = 'SELECT next, status::text, headers::text, body, claim::text'.freeze
     FIRST_USE = Mutex.new
 
-    Claim = Struct.new(:json, :principal_id, :key, :attempt, :takeover_seconds,
+    Claim = Struct.new(:json, :principal_id, :key, :attempt, :takeover_seconds, :has_steps,
                        keyword_init: true) do
       def self.parse(json)
         members = JSON.parse(json)
         new(json: json, principal_id: members['principal_id'], key: members['key'],
-            attempt: members['attempt'], takeover_seconds: members['takeover_seconds'])
+            attempt: members['attempt'], takeover_seconds: members['takeover_seconds'],
+            has_steps: members['has_steps'])
       end
 
       # The first arguments of idempotency_mark.
