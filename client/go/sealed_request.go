@@ -135,6 +135,7 @@ func (s *sealedRequest) seal(end ending, headers http.Header, body []byte) endin
 		end.addedHeaders = map[string]string{"Cache-Control": "no-store"}
 		lines = append(lines, headerLine{"cache-control", "no-store"})
 	}
+	end.Size = len(body)
 	end.body = s.secret.seal(rowOfResponse(s.owner, s.sent), end.Status, lines, body)
 	return end
 }

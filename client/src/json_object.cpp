@@ -23,7 +23,7 @@ void JsonObject::add_texts(std::string_view name, std::span<const std::string> t
     members_ += ']';
 }
 
-void JsonObject::add_number(std::string_view name, int number) {
+void JsonObject::add_number(std::string_view name, std::int64_t number) {
     begin_member(name);
     members_ += std::to_string(number);
 }

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <span>
+#include <cstdint>
 #include <string>
 #include <string_view>
 
@@ -13,7 +14,7 @@ class JsonObject {
 public:
     void add_text(std::string_view name, std::string_view text);
     void add_texts(std::string_view name, std::span<const std::string> texts);
-    void add_number(std::string_view name, int number);
+    void add_number(std::string_view name, std::int64_t number);
     void add_bool(std::string_view name, bool truth);
     void add_object(std::string_view name, const JsonObject& object);
 

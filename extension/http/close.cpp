@@ -57,7 +57,10 @@ int status_of(const Members& response) {
     return std::stoi(std::string(digits));
 }
 
-void add_body(HandlerResponse& given, const pg::Arguments& arguments) {
+void add_body(HandlerResponse& given, const Members& response, const pg::Arguments& arguments) {
+    if (const std::optional<Datum> size = response.number("size")) {
+        given.unsealed_size = pg::call([&] { return DatumGetInt32(DirectFunctionCall1(numeric_int4, *size)); });
+    }
     const std::optional<Datum> bytes = arguments.detoasted(2);
     if (!bytes || pg::bytes_of(*bytes).empty()) {
         return;
@@ -90,16 +93,16 @@ HandlerResponse handler_response(const Members& claim, const Members& response, 
         // We drop that placeholder. The library itself sends the real headers to the client.
         given.headers->clear();
     } else {
-        add_body(given, arguments);
+        add_body(given, response, arguments);
     }
     return given;
 }
 
-HandlerResponse step_result(const pg::Arguments& arguments) {
+HandlerResponse step_result(const Members& response, const pg::Arguments& arguments) {
     HandlerResponse result;
     result.status = 200;
     result.headers.emplace();
-    add_body(result, arguments);
+    add_body(result, response, arguments);
     return result;
 }
 
@@ -325,7 +328,8 @@ Next close(FunctionCallInfo fcinfo) {
         }
     }
     const bool is_step = claim.string("step_key").has_value();
-    const HandlerResponse given = is_step ? step_result(arguments) : handler_response(claim, response, arguments);
+    const HandlerResponse given =
+        is_step ? step_result(response, arguments) : handler_response(claim, response, arguments);
     const Closing closing(fcinfo->flinfo->fn_oid, claim, response);
     const std::optional<std::string> earlier_principal = app_principal::switch_to(claim.required_uuid("principal_id"));
     Next next = is_step ? closing.after_step(given) : closing.after_handler(given);

@@ -1,6 +1,7 @@
 // The end of an HTTP request: whether the response of its handler is stored, and in which form.
 #pragma once
 
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -17,7 +18,8 @@ struct HandlerResponse {
     std::optional<Headers> headers;
     std::optional<Datum> body;  ///< text, or bytea if is_binary; never empty
     bool is_binary = false;
-    bool is_redirect = false;  ///< whether the response is a 301, 302 or 303 with a Location
+    std::int64_t unsealed_size = 0;  ///< of the body that a library has sealed, and perhaps compressed
+    bool is_redirect = false;        ///< whether the response is a 301, 302 or 303 with a Location
     bool is_secret = false;
     bool has_effect = false;         ///< whether the handler had an effect outside of this transaction, such as a step
     bool is_final_anyway = false;    ///< set if idempotency_end_attempt says to store the response, whatever its status
@@ -28,6 +30,8 @@ struct HandlerResponse {
     std::string_view location;   ///< the template for the Location of a 201, such as /orders/{resource_id}
     std::optional<Datum> claim;  ///< jsonb, if the response comes from idempotency_close
 
+    /// The size in bytes that counts for idempotency.response_limit.
+    [[nodiscard]] std::int64_t size() const;
     /// Whether the response is a success, a 2xx or a redirect, so that the handler's writes commit.
     [[nodiscard]] bool succeeds() const;
     [[nodiscard]] bool is_page() const;

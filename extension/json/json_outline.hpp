@@ -32,11 +32,11 @@ inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
     return number;
 }
 
-/// Whether a JSON text exceeds jsonb_ceiling once its large exponents are written out. jsonb prints 1e5000 with all its
-/// zeros, so that number adds 5000 bytes to the size of the text. Exponents below 100 add nothing.
-[[nodiscard]] inline bool is_too_large_for_jsonb(std::string_view json) {
+/// The size of a JSON text once its large exponents are written out. jsonb prints 1e5000 with all its zeros, so that
+/// number adds 5000 bytes to the size of the text. Exponents below 100 add nothing.
+[[nodiscard]] inline std::size_t printed_size_of(std::string_view json) {
     std::size_t size = json.size();
-    for (std::size_t at = 0; at < json.size() && size <= jsonb_ceiling; ++at) {
+    for (std::size_t at = 0; at < json.size(); ++at) {
         if (json[at] == '"') {
             at = end_of_string(json, at);
         } else if (json[at] == 'e' || json[at] == 'E') {
@@ -44,7 +44,11 @@ inline constexpr std::size_t jsonb_ceiling = std::size_t{2} * 1024 * 1024;
             size += zeros >= 100 ? zeros : 0;
         }
     }
-    return size > jsonb_ceiling;
+    return size;
+}
+
+[[nodiscard]] inline bool is_too_large_for_jsonb(std::string_view json) {
+    return json.size() > jsonb_ceiling || printed_size_of(json) > jsonb_ceiling;
 }
 
 /// Empties the objects and arrays inside of a JSON object, which gives, for example, {"id": 7, "lines": []}. If the

@@ -30,3 +30,11 @@ def test_only_the_outermost_object_of_valid_json_has_the_resource_id(classes: Pa
 
 def test_older_fingerprint_is_computed_only_after_a_mismatch(classes: Path) -> None:
     check(classes, "older")
+
+
+def test_long_boundary_is_found_in_linear_time(classes: Path) -> None:
+    check(classes, "boundary")
+
+
+def test_close_gets_the_size_of_a_body_before_it_was_sealed(classes: Path) -> None:
+    check(classes, "size")

@@ -110,7 +110,7 @@ function factsOf(response, { route, sealing, opening }) {
     return { response: facts, body: IN_PROGRESS, ourHeaders };
   const pairs = headersToSeal({ ...headers, ...ourHeaders }, route.rules.replayCookies);
   const sealed = sealing.sealResponse(status, { headers: pairs, body });
-  return { response: facts, body: sealed, ourHeaders };
+  return { response: { ...facts, size: body.length }, body: sealed, ourHeaders };
 }
 
 /**

@@ -99,7 +99,7 @@ class SealedRequest:
 
     def facts_of_step(self, name: str, result: bytes) -> Facts:
         row = Row(self._owner, self._fingerprints[0], STEP_STATUS, name)
-        return Facts({}, self._secret.seal(row, [], result))
+        return Facts({"size": len(result)}, self._secret.seal(row, [], result))
 
     def facts_of[R: FrameworkResponse](
         self, response: HandlerResponse[R], cookies: Sequence[str]
@@ -119,7 +119,8 @@ class SealedRequest:
         lines += [("set-cookie", cookie) for cookie in cookies]
         row = Row(self._owner, self._fingerprints[0], status)
         sealed = self._secret.seal(row, lines, response.body)
-        return Facts(members, sealed).adding(resource_id=resource_id_in(response.document))
+        resource_id = resource_id_in(response.document)
+        return Facts(members, sealed).adding(resource_id=resource_id, size=len(response.body))
 
     def headers_to_add[R: FrameworkResponse](self, response: HandlerResponse[R]) -> dict[str, str]:
         """Our headers for a stored response, except those that the handler has set."""

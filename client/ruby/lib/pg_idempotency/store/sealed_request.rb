@@ -70,11 +70,13 @@ class PgIdempotency
       return [facts, nil] unless response.storable?
       return [facts, IN_PROGRESS] if response.in_progress? # PostgreSQL must not store that
 
-      [facts, @secret.seal(row(response.status), Sealing::Content.new(*response.replayed_parts))]
+      content = Sealing::Content.new(*response.replayed_parts)
+      [facts.merge(size: content.body.bytesize), @secret.seal(row(response.status), content)]
     end
 
     def arguments_for_step(name, json)
-      [{}, @secret.seal(row(STEP_STATUS, name), Sealing::Content.new([], json))]
+      [{ size: json.bytesize },
+       @secret.seal(row(STEP_STATUS, name), Sealing::Content.new([], json))]
     end
 
     # Exceptions print `inspect`, so leave out the plain hashes.

@@ -11,7 +11,8 @@ import java.util.regex.Pattern;
 
 /**
  * A response to store. The body is null if we do not have all of it. idempotency_close gets only
- * what {@link Sealing#seal} makes of it, which can have a resource id.
+ * what {@link Sealing#seal} makes of it, which can have a resource id, and the size of the body
+ * before it was sealed.
  */
 record Outcome(
     int status,
@@ -19,7 +20,8 @@ record Outcome(
     boolean isSecret,
     Map<String, String> headers,
     byte[] body,
-    String resourceId) {
+    String resourceId,
+    int size) {
   private static final int LONGEST_JSON = 1 << 20;
   // These headers belong to one connection, one browser or one request.
   private static final Pattern NOT_REPLAYED =
@@ -37,11 +39,11 @@ record Outcome(
 
   Outcome(
       int status, boolean isTemporary, boolean isSecret, Map<String, String> headers, byte[] body) {
-    this(status, isTemporary, isSecret, headers, body, null);
+    this(status, isTemporary, isSecret, headers, body, null, 0);
   }
 
   Outcome with(Map<String, String> otherHeaders, byte[] otherBody, String id) {
-    return new Outcome(status, isTemporary, isSecret, otherHeaders, otherBody, id);
+    return new Outcome(status, isTemporary, isSecret, otherHeaders, otherBody, id, body.length);
   }
 
   /** A 408 counts, because the handler may still write after a timeout. */
@@ -99,6 +101,7 @@ record Outcome(
     members.put("temporary", isTemporary);
     members.put("secret", isSecret);
     members.put("incomplete", body == null && !isSecret);
+    members.put("size", size);
     if (resourceId != null) {
       members.put("resource_id", resourceId);
     }
