@@ -184,11 +184,7 @@ LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home text := (
-    SELECT quote_ident(nspname)
-    FROM pg_extension
-    JOIN pg_namespace AS n ON n.oid = extnamespace
-    WHERE extname = 'pg_idempotency');
+  home regnamespace := @home@;
 BEGIN
   IF name IS NULL THEN
     RAISE null_value_not_allowed USING
@@ -240,9 +236,7 @@ CREATE FUNCTION @extschema@.idempotency_version()
 RETURNS text
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
-AS $$
-  SELECT extversion FROM pg_extension WHERE extname = 'pg_idempotency'
-$$;
+AS $$SELECT '@version@'$$;
 
 -- Update.
 

@@ -10,7 +10,7 @@ AS $$
 DECLARE
   keys regclass := home || '.idempotency_keys';
   owner regrole := (SELECT relowner FROM pg_class WHERE oid = keys);
-  has_extension boolean := EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency');
+  has_extension boolean := @is_extension@;
   case_ttl text;
   takeover_after interval;
   keep_cases text;

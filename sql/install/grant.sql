@@ -54,9 +54,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := @home@;
   owner regrole := (
     SELECT relowner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'));
   list_missing text := format('SELECT %s.idempotency_install_missing($1, $2, $3)', home);
@@ -81,7 +79,7 @@ BEGIN
     RAISE insufficient_privilege USING MESSAGE = 'you may not give access to the keys',
       DETAIL = format('Their table belongs to the role %s.', owner),
       HINT = 'Run this as the role that has installed pg_idempotency, or as a superuser.';
-  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+  ELSIF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
     SET LOCAL citus.multi_shard_modify_mode = 'sequential'; -- as in idempotency_install
   END IF;
 

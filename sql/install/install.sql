@@ -6,18 +6,16 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  extension_home regnamespace := (
-    SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency');
-  home regnamespace := coalesce(extension_home, to_regnamespace('@extschema@'));
+  home regnamespace := @home@;
 BEGIN
   PERFORM pg_advisory_xact_lock(7236844159040310118); -- concurrent installations run one at a time
 
-  IF extension_home IS NULL AND to_regclass(home || '.idempotency_keys') IS NULL THEN
+  IF NOT @is_extension@ AND to_regclass(home || '.idempotency_keys') IS NULL THEN
     RAISE SQLSTATE 'IK005' USING
       MESSAGE = 'table idempotency_keys is missing',
       DETAIL = 'A trigger of the SQL-only installation is gone with it.',
       HINT = 'Run migrations/migrate up, or schema.sql again.';
-  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+  ELSIF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
     -- With a foreign key to a reference table, Citus may use only one connection per worker.
     SET LOCAL citus.multi_shard_modify_mode = 'sequential';
   END IF;

@@ -10,7 +10,7 @@ BEGIN
   -- Citus would not pass on later changes of a role that the extension's script has made, and
   -- cannot try the login of a role that is not committed. So there, the role comes first.
   IF to_regrole('idempotency_owner') IS NULL
-    AND NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+    AND to_regclass('pg_catalog.pg_dist_partition') IS NULL
   THEN
     CREATE ROLE idempotency_owner;
   END IF;
@@ -49,7 +49,7 @@ BEGIN
     RAISE duplicate_object USING MESSAGE = 'the role idempotency_owner has another purpose',
       DETAIL = format('It would own the stored responses, but it has %s.', faults),
       HINT = 'Take those away. If the role is your own, rename it.';
-  ELSIF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+  ELSIF to_regclass('pg_catalog.pg_dist_partition') IS NULL THEN
     RETURN;
   ELSIF (SELECT rolcanlogin FROM pg_roles WHERE oid = owner) IS NOT TRUE THEN
     RAISE object_not_in_prerequisite_state USING
@@ -159,7 +159,7 @@ BEGIN
     WHERE NOT has_function_privilege($2, routine, 'EXECUTE') AND pg_has_role(owner, 'USAGE')
     $query$, home)
     USING home, keys.relowner,
-      keys.relkind = 'p' OR EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+      keys.relkind = 'p' OR to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL
   LOOP
     EXECUTE format('GRANT %s TO %s', missing, keys.relowner::regrole);
   END LOOP;

@@ -43,10 +43,10 @@ LANGUAGE sql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT p.oid, proname, proowner, prosecdef
-  FROM pg_extension AS e
-  JOIN pg_depend AS d ON (d.refclassid, d.refobjid, d.deptype) = (e.tableoid, e.oid, 'e')
-  JOIN pg_proc AS p ON (p.tableoid, p.oid) = (d.classid, d.objid)
-  WHERE e.extname = 'pg_idempotency'
+  FROM pg_proc AS p
+  JOIN pg_depend ON (classid, objid, deptype) = (p.tableoid, p.oid, 'e')
+  WHERE pronamespace = home
+  AND (pg_identify_object(refclassid, refobjid, 0)).identity = 'pg_idempotency'
   UNION
   -- The SQL-only installation lists its routines in the source of idempotency_objects. The owner
   -- of the schema could forge that list, so it counts only for routines whose owner has no more

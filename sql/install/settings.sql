@@ -97,7 +97,7 @@ DECLARE
   owner regrole := (SELECT relowner FROM pg_class WHERE oid = settings);
   keys_owner regrole := (
     SELECT relowner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'));
-  has_extension boolean := EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency');
+  has_extension boolean := @is_extension@;
   installed text := current_setting('idempotency_migrate.installed', true);
   is_leftover boolean;
   setting record;

@@ -20,7 +20,7 @@ BEGIN
         USING DETAIL = format('%s is not distributed. If a handler writes to a distributed table, '
           'a retry can write a second time.', keys),
         HINT = 'Run: '
-          || CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency') THEN ''
+          || CASE WHEN @is_extension@ THEN ''
             ELSE 'migrations/migrate extension CONNINFO, as a superuser. Then: ' END
           || 'migrations/migrate up CONNINFO migrations/citus. The folder migrations is in the '
           'sources of pg_idempotency, and in /usr/share/idempotency with idempotency-tools.';

@@ -5,7 +5,7 @@ DECLARE
   owner regrole := to_regrole('idempotency_owner');
 BEGIN
   IF NOT current_setting('is_superuser')::boolean
-    OR NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+    OR to_regclass('pg_catalog.pg_dist_partition') IS NULL
   THEN
     RETURN;
   ELSIF owner IS NULL THEN

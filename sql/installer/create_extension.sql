@@ -27,7 +27,7 @@ BEGIN
       EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
     EXCEPTION WHEN undefined_file OR feature_not_supported OR insufficient_privilege THEN
       RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
-        HINT = CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+        HINT = CASE WHEN to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL
           THEN 'Citus needs the extension. Install its files on every node, and run this as a '
             'superuser.'
           ELSE 'If this server does not offer the extension, or you may not install it, '

@@ -20,7 +20,11 @@ BEGIN
 
   SELECT quote_ident(nspname), kind INTO home, installed
   FROM (
-    SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
+    -- A hardened database hides pg_extension, so we ask which schema the extension depends on.
+    SELECT 1, 'extension', refobjid
+    FROM pg_depend
+    WHERE classid = 'pg_extension'::regclass AND refclassid = 'pg_namespace'::regclass
+    AND (pg_identify_object(classid, objid, 0)).identity = 'pg_idempotency'
     UNION ALL
     -- We recognize the SQL-only installation by one of its functions together with one of its
     -- types, because an application will hardly use both names. We accept either of two functions

@@ -52,8 +52,8 @@ BEGIN
       SELECT *, signature = ANY ($2) OR oid IN (
         SELECT objid
         FROM pg_depend
-        JOIN pg_extension AS e ON e.oid = refobjid AND e.tableoid = refclassid
-        WHERE extname = 'pg_idempotency' AND deptype = 'e') AS is_ours
+        WHERE deptype = 'e'
+        AND (pg_identify_object(refclassid, refobjid, 0)).identity = 'pg_idempotency') AS is_ours
       FROM (%s) AS catalog
     ) AS objects$query$, current_setting('idempotency_migrate.catalog'))
   INTO before, lost

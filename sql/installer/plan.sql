@@ -56,7 +56,7 @@ BEGIN
   -- With Citus we refuse a new SQL-only installation. An existing one still gets its updates, with
   -- a warning.
   IF wanted = 'portable' AND installed <> 'portable'
-    AND EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+    AND to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL
   THEN
     RAISE feature_not_supported USING
       MESSAGE = 'Citus needs the extension pg_idempotency',

@@ -221,11 +221,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := @home@;
   key_table regclass := home || '.idempotency_keys';
   is_uuid boolean := user_id COLLATE "C" ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
   requests uuid[];

@@ -8,9 +8,7 @@ SET jit = off
 SET enable_nestloop = off -- a loop would read all keys of a principal for each of its keys
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := @home@;
   keys regclass := home || '.idempotency_keys';
   earlier_principal text := current_setting('app.principal', true);
   rules jsonb; -- the regular expressions of idempotency_search_secrets

@@ -6,13 +6,10 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := @home@;
   command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
-  cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
+  cron_version text := (
+    SELECT installed_version FROM pg_available_extensions WHERE name = 'pg_cron');
   cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
   -- Few roles may read cron.database_name, but every role may ask whether pg_cron has defined it.
   cron_is_loaded boolean := 'NO_SHOW_ALL' <> ALL (pg_settings_get_flags('cron.database_name'));

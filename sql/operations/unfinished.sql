@@ -12,9 +12,7 @@ SET enable_nestloop = off -- statistics from before an outage expect hardly any 
 SET jit = off
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := @home@;
   keys regclass := home || '.idempotency_keys';
 BEGIN
   EXECUTE format('SELECT %s.idempotency_warn_of_hidden_keys($1, $2)', home)

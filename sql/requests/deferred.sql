@@ -140,11 +140,7 @@ LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := @home@;
   entry oid := format('%s.idempotency_check_deferred(boolean)', home)::regprocedure;
   by_name oid := format('%s.idempotency_check_by_name(boolean)', home)::regprocedure;
   command text := format('CALL %s.idempotency_check_deferred(%s)', home, every::text);

@@ -6,11 +6,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := @home@;
   -- We insert only into a table named principals. If the foreign key refers to another table, such
   -- as the application's users, the application has to add the row.
   principals regclass := (
@@ -51,13 +47,8 @@ AS $$
   -- such a table a row may be a user's account, so we must not add rows with the owner's
   -- privileges.
   SELECT confrelid
-  FROM
-    coalesce(
-      (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-      to_regnamespace('@extschema@')) AS home,
-    to_regclass(home::regnamespace || '.principals') AS principals,
-    pg_constraint
-  WHERE conrelid = to_regclass(home::regnamespace || '.idempotency_keys') AND confrelid = principals
+  FROM CAST(@home@ AS text) AS home, to_regclass(home || '.principals') AS principals, pg_constraint
+  WHERE conrelid = to_regclass(home || '.idempotency_keys') AND confrelid = principals
   -- Either of two signs shows that we have created principals: the COMMENT ON of migration 00001,
   -- or the constraint made_by_pg_idempotency, which idempotency_install adds.
   AND (
@@ -84,11 +75,11 @@ RETURNS boolean
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 RETURN (
-  NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
+  @is_extension@
+  AND NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
   AND EXISTS (
-    SELECT FROM pg_catalog.pg_extension
-    JOIN pg_catalog.pg_class AS keys ON relnamespace = extnamespace
-    WHERE extname = 'pg_idempotency' AND relname = 'idempotency_keys'
+    SELECT FROM pg_catalog.pg_class AS keys
+    WHERE relnamespace = @home@ AND relname = 'idempotency_keys'
     AND pg_catalog.has_table_privilege(keys.oid, 'INSERT'))
 ) IS TRUE;
 

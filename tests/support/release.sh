@@ -52,11 +52,17 @@ extension() { # VERSION
   [[ $1 == 1.[02] ]] || echo 'SELECT idempotency_install();'
 }
 
-# 1.11 has the scripts of all versions up to itself. They stay on a user's server too, because
-# make install removes nothing.
+# The scripts of earlier versions stay on a user's server too, because make install removes nothing.
+# 1.11 has those of all versions up to itself, and each later release makes its own.
 offer() { # CLUSTER
-  git -C "$root" archive "$(commit_of 1.11):sql/released" '*.sql' |
-    tar -xof - -C "$1/root$("${PG_CONFIG:-pg_config}" --sharedir)/extension"
+  local scripts version
+  scripts=$1/root$("${PG_CONFIG:-pg_config}" --sharedir)/extension
+  git -C "$root" archive "$(commit_of 1.11):sql/released" '*.sql' | tar -xof - -C "$scripts"
+  while read -r version _; do
+    [[ $version != 1.* && ! -e $scripts/pg_idempotency--$version.sql ]] || continue
+    unpack "$version" "$1/releases/$version" sql
+    bash "$1/releases/$version/sql/script.sh" extension >"$scripts/pg_idempotency--$version.sql"
+  done <"$releases"
 }
 
 case ${1:-}:$# in

@@ -10,7 +10,7 @@ SELECT quote_ident(n.nspname), quote_ident(CURRENT_USER), EXISTS (SELECT FROM ke
     JOIN pg_trigger ON tgrelid = t.oid
     JOIN pg_proc AS p ON p.oid = tgfoid
     WHERE p.proname = 'citus_truncate_trigger'),
-  EXISTS (SELECT FROM pg_extension WHERE extname = 'citus'),
+  to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL,
   EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'idempotency_wrote_only'),
   EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'idempotency_open_cases'),
   (SELECT name::text FROM code_owner),

@@ -36,7 +36,10 @@ BEGIN
   WITH RECURSIVE ours (classid, objid) AS (
     SELECT 'pg_class'::regclass::oid, unnest(tables)::oid
     UNION
-    SELECT tableoid, oid FROM pg_extension WHERE extname = 'pg_idempotency'
+    SELECT classid, objid
+    FROM pg_depend
+    WHERE classid = 'pg_extension'::regclass
+    AND (pg_identify_object(classid, objid, 0)).identity = 'pg_idempotency'
     UNION
     SELECT CASE kind WHEN 'ROUTINE' THEN 'pg_proc' WHEN 'VIEW' THEN 'pg_class'
       WHEN 'TYPE' THEN 'pg_type' ELSE 'pg_trigger' END::regclass, oid

@@ -5,8 +5,9 @@ DECLARE
   plan jsonb := current_setting('idempotency_migrate.plan');
   cleaner name := plan ->> 'cleaner';
   has_cron boolean := EXISTS (
-    SELECT FROM pg_extension
-    WHERE extname = 'pg_cron' AND has_schema_privilege(to_regnamespace('cron'), 'USAGE'));
+    SELECT FROM pg_available_extensions
+    WHERE name = 'pg_cron' AND installed_version IS NOT NULL
+    AND has_schema_privilege(to_regnamespace('cron'), 'USAGE'));
   report text[] := '{}';
   job record;
   reason text;

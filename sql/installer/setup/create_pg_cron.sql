@@ -5,7 +5,7 @@ DECLARE
   plan jsonb := current_setting('idempotency_migrate.plan');
   report text := '';
 BEGIN
-  IF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_cron') THEN
+  IF (SELECT installed_version FROM pg_available_extensions WHERE name = 'pg_cron') IS NULL THEN
     BEGIN
       CREATE EXTENSION pg_cron; -- some providers allow this to their administrator
     EXCEPTION WHEN insufficient_privilege OR raise_exception THEN

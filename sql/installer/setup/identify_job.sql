@@ -4,7 +4,8 @@
 -- A role that may not read the setting tries pg_cron's default.
 SELECT coalesce(
   (SELECT setting FROM pg_settings WHERE name = 'cron.database_name'),
-  (SELECT current_database() FROM pg_extension WHERE extname = 'pg_cron'),
+  (SELECT current_database() FROM pg_available_extensions
+    WHERE name = 'pg_cron' AND installed_version IS NOT NULL),
   'postgres');
 
 SELECT set_config('idempotency_migrate.identity', jsonb_build_object(

@@ -7,7 +7,7 @@ DECLARE
   has_job boolean := false;
 BEGIN
   IF current_setting('is_superuser')::boolean
-    AND EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_cron')
+    AND (SELECT installed_version FROM pg_available_extensions WHERE name = 'pg_cron') IS NOT NULL
   THEN
     has_job := EXISTS (
       SELECT FROM cron.job

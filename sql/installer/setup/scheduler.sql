@@ -11,7 +11,7 @@ END, false) \gset
 
 -- pg_cron accepts a schedule in seconds since version 1.5.
 SELECT set_config('idempotency_migrate.has_seconds', EXISTS (
-  SELECT FROM pg_extension
-  WHERE extname = 'pg_cron'
-  AND string_to_array(substring(extversion FROM '^[0-9.]+'), '.')::integer[] >= '{1,5}')::text,
-  false) \gset
+  SELECT FROM pg_available_extensions
+  WHERE name = 'pg_cron'
+  AND string_to_array(substring(installed_version FROM '^[0-9.]+'), '.')::integer[] >= '{1,5}'
+)::text, false) \gset

@@ -83,8 +83,10 @@ class Shop:
         done = run("migrations/migrate", verb, self.conninfo(user), *arguments, status=status)
         return done.stdout + done.stderr
 
-    def install_release(self, installation: str, user: str = "postgres") -> None:
-        self.psql(run("tests/support/release.sh", installation, "1.11").stdout, user)
+    def install_release(
+        self, installation: str, user: str = "postgres", version: str = "1.11"
+    ) -> None:
+        self.psql(run("tests/support/release.sh", installation, version).stdout, user)
 
     def grant(self, role: str, purpose: str = "service", user: str = "postgres") -> None:
         self.sql(f"SELECT idempotency_grant('{role}', '{purpose}')", user)

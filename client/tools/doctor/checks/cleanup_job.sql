@@ -5,7 +5,9 @@
 -- psql itself writes the password file, so the commands reach the right server, and no name passes
 -- through a shell. The new line goes first in that file, because libpq takes the first match.
 WITH {key_table}, {schema_holder}, {code_owner}, cron AS (
-  SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_cron') AS is_here,
+  SELECT EXISTS (
+      SELECT FROM pg_available_extensions
+      WHERE name = 'pg_cron' AND installed_version IS NOT NULL) AS is_here,
     coalesce(  -- not every role may read the setting, but all see where the launcher is connected
       (SELECT setting FROM pg_settings WHERE name = 'cron.database_name'),
       (SELECT min(datname::text) FROM pg_stat_activity WHERE application_name = 'pg_cron scheduler'

@@ -5,7 +5,7 @@ WITH {installed}, version AS (
   SELECT n.nspname, n.portable, current_setting('idempotency.version', true) AS library,
     a.default_version AS available,
     -- Only the first SQL-only installation has no function for its version.
-    coalesce(e.extversion,
+    coalesce(a.installed_version,
       (SELECT substring(prosrc FROM '[0-9.]+')
         FROM pg_proc
         WHERE pronamespace = n.oid AND proname = 'idempotency_version' AND pronargs = 0),
@@ -16,8 +16,7 @@ WITH {installed}, version AS (
       SELECT FROM pg_settings
       WHERE name = 'shared_preload_libraries' AND setting LIKE '%pg_idempotency%') AS preloaded
   FROM installed AS n
-  LEFT JOIN pg_extension AS e ON e.extname = 'pg_idempotency'
-  LEFT JOIN pg_available_extensions AS a ON a.name = e.extname
+  LEFT JOIN pg_available_extensions AS a ON a.name = 'pg_idempotency' AND NOT n.portable
 ), number AS (
   SELECT string_to_array(sql, '.')::integer[] AS sql,
     string_to_array(library, '.')::integer[] AS library,
