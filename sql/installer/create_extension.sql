@@ -26,6 +26,14 @@ BEGIN
     BEGIN
       EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
     EXCEPTION WHEN undefined_file OR feature_not_supported OR insufficient_privilege THEN
+      IF newest IS NOT NULL
+        AND (SQLSTATE = '58P01' OR SQLSTATE = '42501' AND current_setting('is_superuser')::boolean)
+      THEN
+        RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
+          DETAIL = 'The server has the extension pg_idempotency, but cannot load its library.',
+          HINT = 'Build the extension for this server, and install it again. To do without the '
+            'extension, run: pg_idempotency portable CONNINFO --schema ' || home;
+      END IF;
       RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
         HINT = CASE WHEN to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL
           THEN 'Citus needs the extension. Install its files on every node, and run this as a '

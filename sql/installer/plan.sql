@@ -45,10 +45,13 @@ BEGIN
     THEN
       BEGIN
         EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
-        wanted := 'extension';
         RAISE SQLSTATE 'IK000'; -- rolls CREATE EXTENSION back
       EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
-        NULL;
+        -- A library that does not load is no reason for the other kind: create_extension.sql
+        -- reports it. A superuser lacks a privilege only if the server cannot read that file.
+        IF SQLSTATE <> '42501' OR current_setting('is_superuser')::boolean THEN
+          wanted := 'extension';
+        END IF;
       END;
     END IF;
   END IF;

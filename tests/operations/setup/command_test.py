@@ -5,6 +5,7 @@ These tests schedule no job. job_test.py has those that do.
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -81,6 +82,22 @@ def test_first_run_needs_a_service_that_exists(shop: Shop) -> None:
     assert "--service" in refusal(shop, NO_JOB.replace("--service shop_app", ""))
 
 
+@pytest.mark.parametrize("fault", ["missing", "damaged", "unreadable"])
+def test_library_that_does_not_load_is_reported(shop: Shop, fault: str) -> None:
+    [library] = Path(shop.server.folder, "root").rglob("pg_idempotency.so")
+    kept = library.rename(library.with_suffix(".kept"))
+    try:
+        if fault == "damaged":
+            library.write_text("no library")
+        elif fault == "unreadable":
+            library.symlink_to(shop.folder / "closed/library")
+            (shop.folder / "closed").mkdir(mode=0)
+        said = refusal(shop, NO_JOB)
+    finally:
+        kept.replace(library)
+    assert re.search(r"ERROR: .*/pg_idempotency", said) and "cannot load its library" in said
+
+
 def test_service_that_inherits_nothing_gets_access(shop: Shop) -> None:
     shop.psql(SUPERUSER, "ALTER ROLE shop_app NOINHERIT")
     shop.shell(SUPERUSER, NO_JOB)
@@ -143,7 +160,7 @@ def test_shared_schema_is_not_opened_to_everybody(shop: Shop) -> None:
 
 def test_update_keeps_the_keys_and_what_the_operator_has_revoked(shop: Shop) -> None:
     shop.shell(SUPERUSER, example("setup-extension"))
-    earlier = "UPDATE pg_extension SET extversion = '1.11' WHERE extname = 'pg_idempotency'"
+    earlier = "UPDATE pg_extension SET extversion = '2.0' WHERE extname = 'pg_idempotency'"
     shop.psql(SUPERUSER, earlier)
     assert request(shop) == "started"
     revoke = """
@@ -186,3 +203,13 @@ def test_critical_finding_of_the_doctor_fails_the_command(shop: Shop) -> None:
     shop.shell(SUPERUSER, NO_JOB)
     shop.psql(SUPERUSER, "ALTER TABLE idempotency.idempotency_keys SET UNLOGGED")
     assert "is unlogged" in shop.shell(SUPERUSER, NO_JOB, status=3)
+
+
+@pytest.mark.parametrize("command", [NO_JOB, f"{AS_OWNER} --no-job"])
+def test_doctor_needs_no_access_to_pg_extension(shop: Shop, command: str) -> None:
+    shop.shell(SUPERUSER, command)
+    doctor = "idempotency-doctor --conninfo dbname=shop || true"
+    before = shop.shell("shop_owner", doctor)
+    shop.psql(SUPERUSER, "REVOKE SELECT ON pg_extension FROM PUBLIC")
+    statuses = re.compile(r"(?m)^\w+ +\w+")
+    assert statuses.findall(shop.shell("shop_owner", doctor)) == statuses.findall(before)
