@@ -104,6 +104,12 @@ BEGIN
   IF is_superuser AND job.nodeport <> current_setting('port')::integer THEN
     UPDATE cron.job AS j SET nodeport = current_setting('port')::integer WHERE j.jobid = job.jobid;
     done := 'corrected the port of';
+  ELSIF job.username = CURRENT_USER AND job.nodeport <> current_setting('port')::integer THEN
+    -- Only a superuser may change cron.job, but a new job gets the port of this server.
+    PERFORM cron.unschedule(job.jobid);
+    EXECUTE current_setting('idempotency_migrate.scheduler') INTO job.jobid
+    USING job.jobname::text, job.schedule, job.command, job.database;
+    done := 'corrected the port of';
   END IF;
   PERFORM set_config('idempotency_migrate.job', job.jobid::text, true),
     set_config('idempotency_migrate.has_cleaner',

@@ -141,6 +141,28 @@ def test_killed_run_restores_the_schedule_and_two_at_once_finish(shop: Shop) -> 
     assert schedules(shop) == usual
 
 
+def test_owners_job_moves_to_a_new_port_and_keeps_its_schedule(shop: Shop) -> None:
+    admin(shop, "CREATE EXTENSION pg_cron;" + example("cron-managed"))
+    save_password_on_server(shop, "shop_owner")
+    with_jobs(shop, AS_OWNER)
+    admin(shop, "UPDATE cron.job SET nodeport = 1, schedule = '30 3 * * *'")
+    said = with_jobs(shop, AS_OWNER)
+    assert "corrected the port" in said and "the job has succeeded" in said
+    assert schedules(shop) == "30 3 * * *|shop_owner"
+
+
+def test_owner_schedules_and_removes_its_job_without_pg_extension(shop: Shop) -> None:
+    admin(shop, "CREATE EXTENSION pg_cron;" + example("cron-managed"))
+    save_password_on_server(shop, "shop_owner")
+    for database in "shop", "postgres":
+        shop.psql(SUPERUSER, "REVOKE SELECT ON pg_extension FROM PUBLIC", database)
+    try:
+        assert HEALTHY in with_jobs(shop, AS_OWNER)
+        assert "unscheduled" in shop.shell("shop_owner", "pg_idempotency remove shop")
+    finally:
+        admin(shop, "GRANT SELECT ON pg_extension TO PUBLIC")
+
+
 def test_owner_adds_no_job_beside_one_that_it_cannot_see(shop: Shop) -> None:
     set_up_sql_only_by_hand(shop)
     admin(shop, example("cron-managed"))
