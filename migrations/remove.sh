@@ -3,7 +3,7 @@
 # shellcheck shell=bash
 
 remove() {
-  local said is_role_left
+  local said role_state
   cd "$PWD" 2>/dev/null || cd / # after sudo, psql would complain about a folder that it cannot enter
   ignore_default_role
 
@@ -18,15 +18,15 @@ remove() {
 
   said=$(unschedule_job) ||
     unfinished 'the cleanup may still be scheduled. Correct the error above, and run this command again.'
-  { read -r is_role_left && cat; } <<<"$said"
-  delete_password
+  { read -r role_state && cat; } <<<"$said"
+  [ "$role_state" != unused ] || delete_password
   drop_owner
-  [ "$is_role_left" = false ] ||
+  [ "$role_state" != left ] ||
     unfinished "the job's role is left. Remove the cause above, and run this command again as a superuser."
   echo 'this database no longer has pg_idempotency'
 }
 
-# Step 3. Prints whether the job's role is left, and then the changes.
+# Step 3. Prints the state of the job's role, and then the changes.
 unschedule_job() {
   # The name may be a guess. The caller has no job in a database that is missing or closed to it.
   cron_database=$(
@@ -50,12 +50,10 @@ delete_password() {
   line_start=$(
     in_database 'the removal' <<SQL
 $(parameter plan "$plan")
-SELECT plan ->> 'line_start'
-FROM CAST(current_setting('idempotency_migrate.plan') AS jsonb) AS plan
-WHERE to_regrole(quote_ident(plan ->> 'cleaner')) IS NULL;
+SELECT current_setting('idempotency_migrate.plan')::jsonb ->> 'line_start';
 SQL
   )
-  [ -n "$line_start" ] && is_servers_user && [ -n "$(password_lines ours "$line_start")" ] || return 0
+  is_servers_user && [ -n "$(password_lines ours "$line_start")" ] || return 0
   # All clusters of a Debian machine share the file, and another may have a database of this name.
   if [ "$(pg_lsclusters --no-header 2>/dev/null | wc -l)" -gt 1 ]; then
     echo "kept the job's line in $HOME/.pgpass: delete it unless a job of another cluster uses it"

@@ -200,6 +200,30 @@ def test_role_stays_guarded_while_it_has_another_job(shop: Shop) -> None:
     assert "dropped the role shop_cleaner" in shop.shell(SUPERUSER, REMOVE)
 
 
+def copy_the_shop(shop: Shop) -> None:
+    with_jobs(shop, SETUP)
+    assert request(shop) == "started"
+    shop.shell(SUPERUSER, "createdb copy; pg_dump shop | psql -v ON_ERROR_STOP=1 copy")
+
+
+def test_restored_copy_keeps_the_role_until_it_is_dropped(shop: Shop) -> None:
+    copy_the_shop(shop)
+    dump = "pg_dump copy | grep -vE '^.(un)?restrict'"
+    before = shop.shell(SUPERUSER, dump)
+    for _ in range(2):
+        assert "has privileges in the database copy" in shop.shell(SUPERUSER, DROP_KEYS)
+    assert admin(shop, "TABLE cron.job") == password_file(shop).read_text() == ""
+    assert shop.shell(SUPERUSER, dump) == before
+    assert "dropped the role shop_cleaner" in shop.shell(SUPERUSER, f"dropdb copy; {REMOVE}")
+
+
+def test_role_that_owns_something_in_a_copy_is_left_to_the_operator(shop: Shop) -> None:
+    copy_the_shop(shop)
+    shop.psql(SUPERUSER, "CREATE TABLE t (); ALTER TABLE t OWNER TO shop_cleaner", "copy")
+    assert "in database copy" in shop.shell(SUPERUSER, DROP_KEYS, status=3)
+    assert "shop_cleaner" in password_file(shop).read_text()
+
+
 def test_job_of_a_dropped_database_goes_with_an_empty_one(shop: Shop) -> None:
     set_up_by_hand(shop)
     shop.shell(SUPERUSER, f"dropdb shop; createdb shop; {REMOVE}")
