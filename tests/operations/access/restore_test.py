@@ -6,6 +6,7 @@ import pytest
 from shops import Server, Shop, run
 
 pytestmark = pytest.mark.parametrize("installation", ["extension", "portable"])
+DROP_FORMER = "DROP OWNED BY former; DROP ROLE former"
 
 
 def installed(server: Server, installation: str, name: str = "shop") -> Shop:
@@ -52,7 +53,7 @@ def test_restore_on_a_server_without_the_owner_role(server: Server, installation
     assert restored.of_superusers() == [] and restored.serves(restored.app)
 
 
-def test_dump_of_the_last_release_serves_its_members(server: Server, installation: str) -> None:
+def test_dump_of_1_11_serves_its_members(server: Server, installation: str) -> None:
     shop, restored = server.shop(), server.shop("restored")
     shop.install_release(installation)
     shop.sql(f"GRANT idempotency_app TO {shop.app}")
@@ -62,3 +63,42 @@ def test_dump_of_the_last_release_serves_its_members(server: Server, installatio
     assert restored.serves(shop.app)
     restored.migrate("up")
     assert restored.serves(shop.app) and restored.of_superusers() == []
+
+
+def shop_with_default_privileges(server: Server) -> Shop:
+    shop = server.shop()
+    shop.sql("CREATE ROLE former; ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO former")
+    return shop
+
+
+def assert_that_it_restores(shop: Shop) -> None:
+    restored = shop.server.shop("restored")
+    restored.psql(run("pg_dump", shop.conninfo()).stdout)
+    assert restored.state() == shop.state() and restored.serves(shop.app)
+
+
+def test_dump_restores_after_a_role_with_default_privileges_is_dropped(
+    server: Server, installation: str
+) -> None:
+    shop = shop_with_default_privileges(server)
+    shop.migrate(installation)
+    shop.grant(shop.app)
+    shop.sql(DROP_FORMER)
+    assert_that_it_restores(shop)
+
+
+@pytest.mark.parametrize("dropped", ["before", "after", "never"])
+def test_dump_restores_after_an_update_of_2_0_with_default_privileges(
+    server: Server, installation: str, dropped: str
+) -> None:
+    shop = shop_with_default_privileges(server)
+    shop.install_release(installation, version="2.0")
+    shop.grant(shop.app)
+    shop.sql(f"""REVOKE ALL ON FUNCTION idempotency_configure FROM PUBLIC;
+        GRANT EXECUTE ON FUNCTION idempotency_configure TO {shop.owner}""")
+    if dropped == "before":
+        shop.sql(DROP_FORMER)
+    shop.migrate("up")
+    if dropped == "after":
+        shop.sql(DROP_FORMER)
+    assert_that_it_restores(shop)
