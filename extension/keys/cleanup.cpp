@@ -44,6 +44,17 @@ void require_own_transaction(FunctionCallInfo fcinfo) {
     }
 }
 
+/// A column of the row that the last statement returned, for which NULL is an error.
+Datum required_column(int number) {
+    const std::optional<Datum> value = pg::column(number);
+    if (!value) {
+        pg::fail(ERRCODE_NULL_VALUE_NOT_ALLOWED, "a statement of the cleanup has returned an unexpected null",
+                 "The null is in column " + std::to_string(number) + ".",
+                 "Check that nobody has replaced a function of pg_idempotency.");
+    }
+    return *value;
+}
+
 /// The table idempotency_keys, or one of its partitions. It holds until the end of the transaction that has locked it.
 struct Table {
     std::string schema;  ///< quoted
@@ -95,9 +106,8 @@ Table lock_table(Oid function) {
 
 /// Locks the table or the partition whose keys are deleted one by one.
 /// @param oid as an earlier transaction has found it
-/// @return nothing if it has no rows of its own, or no longer belongs to idempotency_keys
-std::optional<Table> lock_table_with_rows(Oid function, Oid oid) {
-    Table table = lock_table(function);
+/// @return nothing if it has no rows of its own, or no longer belongs to `table`
+std::optional<Table> lock_table_with_rows(const Table& table, Oid oid) {
     if (table.kind != RELKIND_PARTITIONED_TABLE) {
         return table;
     }
@@ -126,6 +136,20 @@ void begin_transaction() {
     });
 }
 
+/// No superuser owns the table after an installation, but a restore or REASSIGN OWNED can give it to one.
+void refuse_triggers_of_superuser(const Table& table) {
+    // An internal trigger that fires on DELETE (8) belongs to a foreign key, and fires the triggers of another table.
+    if (pg::call([&] { return superuser_arg(table.owner); }) &&
+        pg::execute("SELECT FROM pg_trigger WHERE tgenabled <> 'D' AND (NOT tgisinternal OR tgtype & 8 <> 0)"
+                    " AND (tgrelid = $1 OR tgrelid IN (SELECT relid FROM pg_partition_tree($1)))",
+                    {{REGCLASSOID, ObjectIdGetDatum(table.oid)}}) > 0) {
+        pg::fail(ERRCODE_INSUFFICIENT_PRIVILEGE, "the cleanup would run a trigger as a superuser",
+                 "The cleanup acts as the owner of the table idempotency_keys, who is a superuser.",
+                 "To give the table a safe owner, let a superuser run: SELECT " + table.schema +
+                     ".idempotency_install();");
+    }
+}
+
 /// Runs `step` with the privileges of the table's owner: triggers and default values of the table may run code of its owner.
 /// No policy applies, even a forced one, because it would hide the expired keys of all other principals.
 template <typename Step>
@@ -137,6 +161,7 @@ void run_as_owner(const Table& table, Step step) {
     settings.set("enable_seqscan", "off");  // read expires_at by its index, however old the planner's statistics are
     settings.set("enable_bitmapscan", "off");
     settings.set("enable_sort", "off");
+    refuse_triggers_of_superuser(table);
     step();
     SPI_freetuptable(SPI_tuptable);  // else every step would take memory until the procedure ends
 }
@@ -148,17 +173,18 @@ void maintain_partitions(Oid function, TimestampTz now, Deleted& deleted) {
     for (std::optional<Uuid> reached = Uuid{}; reached;) {
         begin_transaction();
         const Table table = lock_table(function);
+        const Uuid previous = *reached;
         run_as_owner(table, [&] {
             pg::execute(
                 "SELECT reached::pg_catalog.uuid, added::pg_catalog.int4, emptied::pg_catalog.int4,"
                 " coalesce(nullif(current_setting('idempotency_cleanup.open_cases', true), ''), '0')::int8 FROM " +
                     table.schema + ".idempotency_maintain_partition($1, $2, $3)",
-                {{REGCLASSOID, ObjectIdGetDatum(table.oid)}, {TIMESTAMPTZOID, TimestampTzGetDatum(now)}, *reached});
+                {{REGCLASSOID, ObjectIdGetDatum(table.oid)}, {TIMESTAMPTZOID, TimestampTzGetDatum(now)}, previous});
             const std::optional<Datum> next = pg::column(1);
             reached = next ? std::optional(pg::uuid_of(*next)) : std::nullopt;
-            added += DatumGetInt32(*pg::column(2));
-            emptied += DatumGetInt32(*pg::column(3));
-            deleted.open_cases += DatumGetInt64(*pg::column(4));
+            added += DatumGetInt32(required_column(2));
+            emptied += DatumGetInt32(required_column(3));
+            deleted.open_cases += DatumGetInt64(required_column(4));
         });
     }
     pg::call([&] { ereport(NOTICE, errmsg("partitions of idempotency_keys added: %d, emptied: %d", added, emptied)); });
@@ -175,10 +201,23 @@ void drop_partitions(Oid function) {
     });
 }
 
-std::string sql_to_delete_batch(const Table& table) {
-    return "WITH deleted AS (DELETE FROM " + table.name +
-           " WHERE ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT ctid FROM " + table.name +
-           " WHERE expires_at OPERATOR(pg_catalog.>=) $1 AND expires_at OPERATOR(pg_catalog.<=) $2"
+/// The keys of `part`, as the name of a table and a WHERE clause, in a form that the owner of `table` may delete.
+///
+/// A superuser may have added a partition by hand. Acting as its owner would run the table's triggers as that
+/// superuser, so we reach such a partition through the table. Its bounds keep the statement out of all others.
+std::string keys_in(const Table& part, const Table& table) {
+    if (part.owner == table.owner) {
+        return part.name + " WHERE true";
+    }
+    pg::execute("SELECT coalesce(pg_get_partition_constraintdef($1), 'true')", {{OIDOID, ObjectIdGetDatum(part.oid)}});
+    const std::string bounds(pg::bytes_of(required_column(1)));
+    return table.name + " WHERE tableoid = '" + std::to_string(part.oid) + "' AND " + bounds;
+}
+
+std::string sql_to_delete_batch(const std::string& keys) {
+    return "WITH deleted AS (DELETE FROM " + keys +
+           " AND ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT ctid FROM " + keys +
+           " AND expires_at OPERATOR(pg_catalog.>=) $1 AND expires_at OPERATOR(pg_catalog.<=) $2"
            " ORDER BY expires_at LIMIT $3 FOR UPDATE SKIP LOCKED))"
            " RETURNING expires_at::pg_catalog.timestamptz AS expires_at, " +
            is_open_case +
@@ -192,16 +231,19 @@ void delete_expired(Oid function, Oid oid, TimestampTz from, TimestampTz until, 
                     Deleted& deleted) {
     for (std::int64_t batch = batch_size; batch == batch_size; deleted.keys += batch) {
         begin_transaction();
-        const std::optional<Table> table = lock_table_with_rows(function, oid);
-        if (!table) {
+        const Table table = lock_table(function);
+        const std::optional<Table> locked = lock_table_with_rows(table, oid);
+        if (!locked) {
             break;
         }
-        run_as_owner(*table, [&] {
-            pg::execute(sql_to_delete_batch(*table), {{TIMESTAMPTZOID, TimestampTzGetDatum(from)},
-                                                      {TIMESTAMPTZOID, TimestampTzGetDatum(until)},
-                                                      {INT8OID, Int64GetDatum(batch_size)}});
-            batch = DatumGetInt64(*pg::column(1));
-            deleted.open_cases += DatumGetInt64(*pg::column(3));
+        const Table& part = *locked;
+        run_as_owner(table, [&] {
+            const std::string keys = keys_in(part, table);
+            pg::execute(sql_to_delete_batch(keys), {{TIMESTAMPTZOID, TimestampTzGetDatum(from)},
+                                                    {TIMESTAMPTZOID, TimestampTzGetDatum(until)},
+                                                    {INT8OID, Int64GetDatum(batch_size)}});
+            batch = DatumGetInt64(required_column(1));
+            deleted.open_cases += DatumGetInt64(required_column(3));
             // From the latest key of this batch on: the index still has entries of the deleted ones before it.
             from = DatumGetTimestampTz(pg::column(2).value_or(TimestampTzGetDatum(from)));
         });
@@ -229,10 +271,10 @@ void delete_on_shards(Oid function, TimestampTz now, int64 batch_size, Deleted& 
                 " FROM (SELECT *, CASE WHEN success THEN result::int8[] ELSE '{0, 0}' END AS counts"
                 " FROM run_command_on_shards($1, $2)) AS shards",
                 {{REGCLASSOID, ObjectIdGetDatum(table.oid)}, command});
-            deleted.keys += DatumGetInt64(*pg::column(1));
-            largest = DatumGetInt64(*pg::column(2));
-            deleted.open_cases += DatumGetInt64(*pg::column(3));
-            failures = pg::bytes_of(*pg::column(4));
+            deleted.keys += DatumGetInt64(required_column(1));
+            largest = DatumGetInt64(required_column(2));
+            deleted.open_cases += DatumGetInt64(required_column(3));
+            failures = pg::bytes_of(required_column(4));
         });
     }
     // Only now, so that one worker that is down does not keep the others from being cleaned.
@@ -284,7 +326,7 @@ void delete_in_partitions(Oid function, TimestampTz now, std::int64_t batch_size
     run_as_owner(table, [&] {
         pg::execute("SELECT $1 - current_setting('idempotency.partition_interval')::interval - interval '24 hours'",
                     {{TIMESTAMPTZOID, TimestampTzGetDatum(now)}});
-        overdue = DatumGetTimestampTz(*pg::column(1));
+        overdue = DatumGetTimestampTz(required_column(1));
     });
 
     for (const Oid partition : partitions) {

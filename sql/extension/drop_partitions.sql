@@ -45,6 +45,7 @@ BEGIN
     JOIN pg_class ON oid = inhrelid,
       substring(pg_get_expr(relpartbound, 0) FROM 'TO [(]''(.{36})') AS ends
     WHERE inhparent = keys AND relkind = 'r' AND ends::uuid <= rpad(present, 32, '0')::uuid
+    AND pg_has_role(relowner, 'USAGE')
     ORDER BY ends::uuid DESC
   LOOP
     IF can_move THEN

@@ -43,8 +43,7 @@ DECLARE
       OR p.oid IN (SELECT pnpubid FROM pg_publication_namespace WHERE pnnspid = relnamespace)));
   needed_after timestamptz := CASE WHEN is_published THEN '-infinity' ELSE at END;
   partition regclass;
-  default_partition regclass := (
-    SELECT nullif(partdefid, 0) FROM pg_partitioned_table WHERE partrelid = keys);
+  is_ours boolean;
   new_partition regclass;
   home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
   align_access text := format('SELECT %s.idempotency_install_partition_access($1)', home);
@@ -60,8 +59,9 @@ BEGIN
   IF previous = '00000000-0000-0000-0000-000000000000' THEN
     EXECUTE align_access USING keys;
   END IF;
-  SELECT oid, nullif(left(split_part(bound, 'FROM (''', 2), 36), ''), ends
-  INTO partition, begins, reached
+  SELECT oid, nullif(left(split_part(bound, 'FROM (''', 2), 36), ''), ends,
+    pg_has_role(relowner, 'USAGE')
+  INTO partition, begins, reached, is_ours
   FROM pg_inherits
   JOIN pg_class ON oid = inhrelid,
     pg_get_expr(relpartbound, oid) AS bound,
@@ -80,11 +80,10 @@ BEGIN
   END IF;
 
   IF partition IS NULL AND starts < horizon THEN
-    IF default_partition IS NOT NULL THEN
-      EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE key >= %L AND key < %L)',
-        default_partition, new_from, new_to)
-      INTO found_keys;
-    END IF;
+    -- We read the default partition through the table, because it may belong to another role.
+    EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE key >= %L AND key < %L)',
+      keys, new_from, new_to)
+    INTO found_keys;
     -- If the default partition has keys of this interval, we leave them there and add no partition.
     -- Requests would have to wait while the keys move, and a statement that has waited would look
     -- for its key in the old place.
@@ -116,7 +115,8 @@ BEGIN
     EXECUTE align_access USING keys;
     added := 1;
     reached := new_to;
-  ELSIF reached <= present AND pg_relation_size(partition) > 0 THEN
+  -- We may not empty a partition of another role, so the cleanup deletes its keys in batches.
+  ELSIF is_ours AND reached <= present AND pg_relation_size(partition) > 0 THEN
     EXECUTE format('SELECT EXISTS (SELECT FROM %s WHERE expires_at > %L)', partition, needed_after)
     INTO found_keys;
     IF found_keys THEN

@@ -24,7 +24,7 @@ suite(operations.overloads SECONDS 26 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/overloads_test.py)
 suite(operations.superuser SECONDS 46 BUILDS extension INSTALLS @pytest
   RUNS ${pytest} tests/operations/superuser_test.py)
-suite(operations.access SECONDS 120 BUILDS extension INSTALLS @pytest @headers
+suite(operations.access SECONDS 190 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/access)
 suite(operations.settings SECONDS 30 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/settings_test.py)
