@@ -33,9 +33,8 @@ bool is_table_of_settings(Relation table) {
 
 /// Opens and locks our table idempotency_settings. May raise a server error.
 /// @return null if there is none
-Relation open_table(const Installation& installed, LOCKMODE mode) {
-    const Oid oid =
-        installed.major_version >= 2 ? get_relname_relid("idempotency_settings", installed.schema) : InvalidOid;
+Relation open_table(Oid schema, LOCKMODE mode) {
+    const Oid oid = get_relname_relid("idempotency_settings", schema);
     Relation table = OidIsValid(oid) ? try_relation_open(oid, mode) : nullptr;
     if (table != nullptr && !is_table_of_settings(table)) {
         relation_close(table, mode);
@@ -49,8 +48,8 @@ Relation open_table(const Installation& installed, LOCKMODE mode) {
 /// that needs no privilege, runs no code of its owner, and ignores the age of the transaction's snapshot.
 /// May raise a server error.
 /// @return false if there is no table
-bool apply_table(const Installation& installed) {
-    Relation table = open_table(installed, AccessShareLock);
+bool apply_table(Oid schema) {
+    Relation table = open_table(schema, AccessShareLock);
     if (table == nullptr) {
         return false;
     }
@@ -78,8 +77,8 @@ bool apply_table(const Installation& installed) {
 void read_table_once() {
     static bool has_read = false;
     if (!has_read) {
-        const Installation installed = installation();
-        has_read = pg::call([&] { return apply_table(installed); });
+        const Oid schema = extension_schema();
+        has_read = pg::call([&] { return apply_table(schema); });
     }
 }
 
@@ -96,11 +95,11 @@ PG_ENTRY(idempotency_store_setting, VOIDOID, TEXTOID, TEXTOID) {
     }
     settings::read_table_once();  // now, so that the session never keeps a value that is rolled back
 
-    const Installation installed = installation();
+    const Oid home = extension_schema();
     Oid owner = InvalidOid;
     const char* schema = nullptr;
     pg::call([&] {
-        if (Relation opened = settings::open_table(installed, RowExclusiveLock)) {
+        if (Relation opened = settings::open_table(home, RowExclusiveLock)) {
             owner = opened->rd_rel->relowner;
             schema = get_namespace_name(RelationGetNamespace(opened));
             relation_close(opened, NoLock);

@@ -15,7 +15,7 @@ namespace {
 
 /// The earliest version that has each SQL function that this library calls. Raising it means that users of earlier
 /// versions cannot use keys between make install and the update, so it must never pass the last release.
-constexpr const char* oldest_supported = "1.8";
+constexpr const char* oldest_supported = "2.0";
 
 /// Grows whenever any function changes, as it does when the extension is created, or its update is rolled back.
 std::uint64_t count_of_function_changes() {
@@ -51,7 +51,7 @@ CatalogRow read_catalog() {
     return found;
 }
 
-/// The major and the minor number, because as a text "1.10" would come before "1.8".
+/// The major and the minor number, because as a text "2.10" would come before "2.8".
 std::pair<int, int> numbers_of(std::string_view version) {
     std::pair<int, int> numbers;
     const char* const end = version.data() + version.size();
@@ -70,24 +70,16 @@ std::optional<std::string> unsupported_version() {
     return version;
 }
 
-[[noreturn]] void ask_for_update(const char* schema, const std::string& detail) {
-    const std::string quoted_schema = pg::call([&] { return quote_identifier(schema); });
-    pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the extension pg_idempotency needs an update", detail,
-             "As a superuser, run: ALTER EXTENSION pg_idempotency UPDATE; SELECT " + quoted_schema +
-                 ".idempotency_install();");
-}
-
 }  // namespace
 
-Installation installation() {
+Oid extension_schema() {
     static std::optional<std::uint64_t> read_at;
-    static Installation known;
+    static Oid schema = InvalidOid;
     if (const std::uint64_t changes = count_of_function_changes(); read_at != changes) {
-        const CatalogRow row = pg::call(read_catalog);
-        known = {row.schema, row.version != nullptr ? numbers_of(row.version).first : 0};
+        schema = pg::call(read_catalog).schema;
         read_at = changes;
     }
-    return known;
+    return schema;
 }
 
 void require_supported_version(const char* schema) {
@@ -97,16 +89,14 @@ void require_supported_version(const char* schema) {
         return;
     }
     if (const std::optional<std::string> version = unsupported_version()) {
-        ask_for_update(schema, "This database has version " + *version + ", and the server's library needs " +
-                                   oldest_supported + " or later.");
+        const std::string quoted_schema = pg::call([&] { return quote_identifier(schema); });
+        pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "the extension pg_idempotency needs an update",
+                 "This database has version " + *version + ", and the server's library needs " + oldest_supported +
+                     " or later.",
+                 "As a superuser, run: ALTER EXTENSION pg_idempotency UPDATE; SELECT " + quoted_schema +
+                     ".idempotency_install();");
     }
     confirmed_at = changes;
-}
-
-void require_version_for_sealing(const char* schema) {
-    if (installation().major_version < 2) {
-        ask_for_update(schema, "The functions in this database do not know sealed keys.");
-    }
 }
 
 }  // namespace idempotency

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from psycopg.errors import InsufficientPrivilege
-from shop import INSTALLATIONS, Shop, server_with_releases
+from shop import INSTALLATIONS, Shop, run, server_with_releases
 
 DAY = 24 * 60 * 60
 BLOCKED = "send", "outcome_unknown"
@@ -173,14 +173,26 @@ def test_cases_do_not_crowd_responses_out_of_the_search_for_secrets(shop: Shop) 
     assert shop.sql(found) == 5
 
 
-@pytest.fixture(params=INSTALLATIONS)
-def old_shop(server: str, request: pytest.FixtureRequest) -> Shop:
+@pytest.fixture
+def old_shop(server: str) -> Shop:
+    """Has the SQL-only installation of 1.11, because the extension does not serve that version."""
     old = Shop(server)
-    old.install_1_11(request.param)
+    old.install_1_11("portable")
     return old
 
 
-def test_the_update_keeps_the_cases_that_exist(old_shop: Shop) -> None:
+def with_installation(old_shop: Shop, installation: str) -> Shop:
+    """Returns a database of 1.11 with that installation, and with the keys of old_shop."""
+    shop = Shop(old_shop.server)
+    shop.install_1_11(installation)
+    tables = "--table=principals", "--table=idempotency_keys"
+    rows = run("pg_dump", "--data-only", *tables, old_shop.conninfo())
+    run("psql", "-Xq", "--set=ON_ERROR_STOP=1", shop.conninfo(), stdin=rows)
+    return shop
+
+
+@pytest.mark.parametrize("installation", INSTALLATIONS)
+def test_the_update_keeps_the_cases_that_exist(old_shop: Shop, installation: str) -> None:
     shop = old_shop
     failed, crashed, finished = fail(shop), crash(shop), crash(shop)
     shop.close(finished, 201, incomplete=True)
@@ -188,6 +200,7 @@ def test_the_update_keeps_the_cases_that_exist(old_shop: Shop) -> None:
     shop.close(timed_out, 408)
     let_pass(shop, "10 minutes")
     claims = failed, crashed, timed_out, finished, crash(shop)
+    shop = with_installation(old_shop, installation)
     assert [days_left(shop, claim) for claim in claims] == [1] * 5
 
     shop.migrate("up")
@@ -198,11 +211,14 @@ def test_the_update_keeps_the_cases_that_exist(old_shop: Shop) -> None:
     assert days_left(shop, failed) == 2
 
 
-def test_the_update_respects_a_limit(old_shop: Shop) -> None:
+@pytest.mark.parametrize("installation", INSTALLATIONS)
+def test_the_update_respects_a_limit(old_shop: Shop, installation: str) -> None:
     old_shop.configure("unknown_outcome_ttl", "30 days")
     claim = fail(old_shop)
-    old_shop.migrate("up")
-    assert days_left(old_shop, claim) == 30
+    shop = with_installation(old_shop, installation)
+    shop.configure("unknown_outcome_ttl", "30 days")
+    shop.migrate("up")
+    assert days_left(shop, claim) == 30
 
 
 def test_the_update_finds_cases_under_forced_row_security(server: str) -> None:
@@ -216,23 +232,24 @@ def test_the_update_finds_cases_under_forced_row_security(server: str) -> None:
     assert shop.sql("SELECT relforcerowsecurity FROM pg_class WHERE relname = 'idempotency_keys'")
 
 
-def test_the_update_runs_a_trigger_of_the_owner_as_that_owner(server: str) -> None:
-    shop = Shop(server)
-    shop.install_1_11("extension")
-    fail(shop)
+def test_the_update_runs_a_trigger_of_the_owner_as_that_owner(old_shop: Shop) -> None:
+    fail(old_shop)
+    shop = with_installation(old_shop, "extension")
     shop.sql(f"ALTER TABLE idempotency_keys OWNER TO {shop.name}")
     shop.sql(NOTE_CALLERS, user=shop.name)
     shop.sql("ALTER EXTENSION pg_idempotency UPDATE")
     assert shop.sql("SELECT array_agg(name) FROM callers") == [shop.name]
 
 
-def test_the_update_runs_no_trigger_as_a_superuser(old_shop: Shop) -> None:
+@pytest.mark.parametrize("installation", INSTALLATIONS)
+def test_the_update_runs_no_trigger_as_a_superuser(old_shop: Shop, installation: str) -> None:
     claim = fail(old_shop)
-    old_shop.sql(f"GRANT ALL ON idempotency_keys TO {old_shop.name}")
-    old_shop.sql(NOTE_CALLERS, user=old_shop.name)
-    old_shop.migrate("up")
-    assert days_left(old_shop, claim) is None
-    assert old_shop.sql("SELECT count(*) FROM callers") == 0
+    shop = with_installation(old_shop, installation)
+    shop.sql(f"GRANT ALL ON idempotency_keys TO {shop.name}")
+    shop.sql(NOTE_CALLERS, user=shop.name)
+    shop.migrate("up")
+    assert days_left(shop, claim) is None
+    assert shop.sql("SELECT count(*) FROM callers") == 0
 
 
 def test_only_who_has_the_privileges_of_an_owner_can_run_as_that_owner(server: str) -> None:
@@ -240,17 +257,6 @@ def test_only_who_has_the_privileges_of_an_owner_can_run_as_that_owner(server: s
     shop.migrate("extension")
     with pytest.raises(InsufficientPrivilege, match="must be the owner"):
         shop.sql("SELECT idempotency_run_as_owner('pg_class', 'SELECT')", user=shop.name)
-
-
-def test_the_functions_of_1_11_work_with_the_new_library(server: str) -> None:
-    shop = Shop(server)
-    shop.install_1_11("extension")
-    _, claim = shop.open(new_key())
-    shop.close(claim, 201, marked=True)
-    crash(shop)
-    let_pass(shop, "10 minutes")
-    shop.sql(f"SELECT idempotency_resolve_case({CASE}, 204) FROM idempotency_keys")
-    assert shop.sql("SELECT bool_and(isfinite(expires_at)) FROM idempotency_keys")
 
 
 @pytest.fixture

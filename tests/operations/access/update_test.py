@@ -33,9 +33,19 @@ def leave_a_trace(shop: Shop, role: str) -> None:
     shop.sql(f"CREATE TABLE IF NOT EXISTS orders (); GRANT INSERT ON orders TO {role}")
 
 
-@both_installations
-def test_member_loses_no_request_during_the_update(server: Server, installation: str) -> None:
-    shop = old_shop(server, installation)
+@pytest.mark.parametrize(
+    "installation, version", [("portable", "1.11"), ("portable", "2.0"), ("extension", "2.0")]
+)
+def test_service_loses_no_request_during_the_update(
+    server: Server, installation: str, version: str
+) -> None:
+    """The extension does not serve the functions of 1.11."""
+    if version == "1.11":
+        shop = old_shop(server, installation)
+    else:
+        shop = server.shop()
+        shop.install_release(installation, version=version)
+        shop.grant(shop.app)
     is_done = threading.Event()
     outcomes: list[str] = []
 

@@ -48,17 +48,17 @@ start_server -c max_prepared_transactions=64 -c autovacuum=off
 $release offer "$cluster"
 use_packages "$PWD/client"
 use_services 3
-$release unpack 1.11 "$work/old" migrations/partitioned
-sql postgres 'CREATE ROLE service LOGIN' "ALTER ROLE ALL SET idempotency_migrate.keep = '{service}'"
+$release unpack 2.0 "$work/old" migrations/partitioned
+sql postgres 'CREATE ROLE service LOGIN'
 # The first multixact of a server takes one more member.
 sql postgres 'CREATE TABLE locked AS SELECT' BEGIN 'SELECT FROM locked FOR SHARE' 'SAVEPOINT s' 'DELETE FROM locked' COMMIT
 
 for database in extension portable partitioned; do
   new_database "$database"
-  install_release "$database" 1.11 "${database/partitioned/extension}"
+  install_release "$database" 2.0 "${database/partitioned/extension}"
   load_rows "$database" "$stored/rows.sql"
-  sql "$database" 'GRANT idempotency_app TO service' 'GRANT ALL ON effects, effects_id_seq TO service'
-  [ "$database" != partitioned ] || sql "$database" "$(sed '/+goose Down/,$d' "$work"/old/migrations/partitioned/*.sql)"
+  sql "$database" "SELECT FROM idempotency_grant('service')" 'GRANT ALL ON effects, effects_id_seq TO service'
+  [ "$database" != partitioned ] || sql "$database" "$(sed '/+goose Down/,$d' "$work"/old/migrations/partitioned/*.sql)" >/dev/null
 
   # The second guest writes two members, and the last one 64.
   test_that "$database: with the foreign key, 64 guests write 2,079 members" guests_write 2079 "$database" before

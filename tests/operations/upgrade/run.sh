@@ -63,12 +63,7 @@ refusal_names_the_update() { # DATABASE VERSION
 }
 test_before_the_update() { # NAME DATABASE VERSION: the server has the new library
   case $3 in
-    1.[0-7]) test_that "$1: the new library refuses it, and its hint cures that" refusal_names_the_update "$2" "$3" ;;
-    1.*)
-      test_that "$1: the new library serves it" format_1_replays "$2"
-      test_that "$1: but refuses a library that seals" refuses 'needs an update' "$2" \
-        "SELECT idempotency_open($(request_of "$principal") || '{\"sealed\": true}')"
-      ;;
+    1.*) test_that "$1: the new library refuses it, and its hint cures that" refusal_names_the_update "$2" "$3" ;;
     *) test_that "$1: the new library serves it" format_1_replays "$2" ;;
   esac
 }
@@ -174,7 +169,7 @@ for installation in extension portable; do
   test_that "$installation: overloads of the application do not stop an update" update_without_migrate "overloaded_$installation" "$installation"
 done
 
-# The server still has the files of the last release.
+# The server still has the files of an earlier release.
 control=$cluster/root$("$pg_config" --sharedir)/extension/pg_idempotency.control
 new_database old_files
 install_release old_files 1.11 extension
@@ -191,4 +186,4 @@ test_that 'an update leaves the search path alone' is 'mine, public' extension_1
   'DROP EXTENSION pg_idempotency' "CREATE EXTENSION pg_idempotency VERSION '1.11'" 'ALTER EXTENSION pg_idempotency UPDATE' 'SHOW search_path' ROLLBACK
 test_that 'a session notices when old functions take the place of new ones' ends_with 1 'needs an update' sql extension_1_11_copy \
   "SELECT idempotency_save_final($principal, '$(key 8)', 'a', sha256('x'), 422)" \
-  'DROP EXTENSION pg_idempotency' "CREATE EXTENSION pg_idempotency VERSION '1.7'" "$begin"
+  'DROP EXTENSION pg_idempotency' "CREATE EXTENSION pg_idempotency VERSION '1.11'" "$begin"
