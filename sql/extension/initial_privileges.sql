@@ -14,4 +14,4 @@ SET initprivs = ARRAY(
 FROM pg_extension AS e
 JOIN pg_depend ON (refclassid, refobjid, deptype) = (e.tableoid, e.oid, 'e')
 WHERE extname = 'pg_idempotency' AND (classid, objid) = (initial.classoid, initial.objoid)
-AND current_setting('server_version_num')::integer < 170000;
+AND classid = 'pg_proc'::regclass AND current_setting('server_version_num')::integer < 170000;
