@@ -73,6 +73,8 @@ test_update() { # VERSION extension|portable
   format=$(format_of "$1")
   new_database "$database"
   install_release "$database" "$1" "$2"
+  # Before 2.0, the service has its access as a member of idempotency_app.
+  [[ $1 == 1.* ]] || sql "$database" "SELECT FROM idempotency_grant('service')"
   load_rows "$database" tests/formats/1/rows.sql
   [ "$format" = 1 ] || load_rows "$database" "tests/formats/$format/rows.sql"
   [ "$2" = portable ] || test_before_the_update "$name" "$database" "$1"
