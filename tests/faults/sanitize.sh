@@ -22,7 +22,8 @@ start_sanitized_server() {
   mkdir -p "$work/reports" "$source"
   tar -c --exclude='*.o' --exclude='*.so' --exclude='*.d' extension client/core client/include sql migrations tests/regress tests/isolation tests/vectors tests/support |
     tar -x -C "$source"
-  make -s -j "$jobs" -C "$source/extension" INSTRUMENT='-O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer'
+  # With its own copy of libstdc++, the extension could get an operator new that the sanitizer has not replaced.
+  make -s -j "$jobs" -C "$source/extension" CXX_LIBRARY=-lstdc++ INSTRUMENT='-O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer'
   conninfo=$("$source/tests/support/cluster.sh" start "$cluster")
   export PGHOST=$cluster PGPORT=5432 PGUSER=postgres
   chmod 777 "$work/reports"

@@ -87,8 +87,8 @@ suite(client SECONDS 31 BUILDS extension INSTALLS @protocol RUNS tests/docs/clie
 # added.
 suite(install SECONDS 56 BUILDS extension installed INSTALLS @pytest @headers RUNS tests/packaging/install.sh)
 
-# The compiler of the Debian packages accepts the product.
-suite(gcc_12 SECONDS 40 INSTALLS @cpp @headers RUNS tests/packaging/gcc_12.sh)
+# The extension and the tools run with only the distribution's libstdc++.
+suite(runtime SECONDS 5 BUILDS extension installed INSTALLS @pytest RUNS ${pytest} tests/packaging/runtime_test.py)
 
 # make demo and make test use what a machine has, name the rest, and leave alone the user's own server.
 suite(dependencies SECONDS 14 BUILDS extension INSTALLS @pytest @headers

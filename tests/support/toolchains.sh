@@ -23,7 +23,8 @@ exec $prefix/bin/$machine-conda-linux-gnu-$name --sysroot=/ -idirafter /usr/incl
   -B/usr/lib/$machine-linux-gnu -Wl,-rpath-link,/usr/lib/$machine-linux-gnu "\$@"
 SH
   done
-  # Programs and the server then load its libstdc++, and not Debian's older one.
+  # The test programs need its libstdc++, which is newer than Debian's. The extension and the tools must not, and
+  # tests/packaging/runtime_test.py checks that.
   echo "$prefix/lib" >/etc/ld.so.conf.d/00-gcc.conf
   ldconfig
 }

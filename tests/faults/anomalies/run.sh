@@ -9,7 +9,8 @@ g++ -std=c++23 -O1 -shared -fPIC -Wall -Wextra -Iextension -isystem "$("$pg_conf
 # The extension in a copy of the sources: each function that may fail is called through its wrapper.
 wrapped=$(nm --dynamic --defined-only "$work/faults.so" | sed -n 's/.* __wrap_/-Wl,--wrap=/p' | tr '\n' ' ')
 tar -c --exclude='*.so' extension client/core client/include sql tests/support | tar -x -C "$work"
-make -s -C "$work/extension" PG_CONFIG="$pg_config" INSTRUMENT="$wrapped"
+# faults.so can replace operator new only if libstdc++ is shared.
+make -s -C "$work/extension" PG_CONFIG="$pg_config" INSTRUMENT="$wrapped" CXX_LIBRARY=-lstdc++
 cluster=$work/c
 # While autovacuum locks a partition, the cleanup leaves it to its next run. The tests expect each run to be complete.
 IDEMPOTENCY_TEST_CONNINFO=$("$work/tests/support/cluster.sh" start "$cluster" -c autovacuum=off)
