@@ -1,34 +1,65 @@
 #!/usr/bin/env bash
 # The product's sources under clang-tidy (.clang-tidy says what it looks for) and cppcheck. Prints a line per source, then one for cppcheck.
-# Called by make check-analyze; with names of sources, clang-tidy looks at these alone.
+# Called by make check-analyze; with names of sources, clang-tidy looks at these alone. The public header of an adapter
+# counts as a source, because the library does not include it.
 . "$(dirname "$0")/../support/lib.sh"
 
 tests/support/packages.sh clang-tidy-22 cppcheck
 build=$build/analyze
 jobs=${JOBS:-$(nproc)}
 
-server=$("$pg_config" --includedir-server)
+# clang-tidy follows the optionals of a template only where it is instantiated, which these programs do for the adapters.
+programs=(client/examples/existing.cpp tests/integration/at_most_once_beast_test.cpp tests/{drogon,libpqxx}/service.cpp)
+mapfile -t sources < <(
+  if [ $# -gt 0 ]; then printf '%s\n' "$@" && exit; fi
+  tests/support/files.sh | grep -E '^(client|extension)/.*\.cpp$' | grep -v '^client/examples/'
+  printf '%s\n' client/include/idempotency/adapters/*.hpp "${programs[@]}"
+)
+
+# Debian 12 has no Drogon, so its headers come from Debian 14. This apt has lists of its own, and installs nothing.
+unpack_drogon() {
+  local package apt=(apt-get -qq -o Acquire::Languages=none -o Acquire::Check-Valid-Until=false -o Dir::Cache="$work/cache"
+    -o Dir::State::Lists="$work/lists" -o Dir::Etc::SourceList="$work/sources.list" -o Dir::Etc::SourceParts=/dev/null)
+  mkdir -p "$work"/{lists,cache/archives}/partial
+  # shellcheck disable=SC2016
+  apt-get indextargets --format 'deb $(REPO_URI) forky main' 'Label: Debian' | sort -u >"$work/sources.list"
+  "${apt[@]}" update
+  (cd "$work" && "${apt[@]}" download libdrogon-dev libjsoncpp-dev libtrantor-dev 2>/dev/null)
+  for package in "$work"/*.deb; do dpkg-deb --extract "$package" "$work/drogon"; done
+  mv "$work/drogon/usr/include" "$build/drogon"
+}
+
 cmake -S client -B "$build" -DCMAKE_EXPORT_COMPILE_COMMANDS=ON -DIDEMPOTENCY_TESTS=OFF >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
+[[ ${sources[*]} != *drogon* ]] || [ -d "$build/drogon" ] || unpack_drogon
+
+# Clang would take the standard library of Debian's GCC, which is too old. So it gets the folders that our compiler searches.
+clang_tidy=(clang-tidy-22 --quiet --extra-arg=-nostdinc++)
+for folder in $(g++ -x c++ -E -v /dev/null 2>&1 | grep '^ /.*/c++' | grep -v ' -'); do clang_tidy+=("--extra-arg=-isystem$folder"); done
 # As PGXS compiles them; the server's headers count as the system's.
-extension=(-std=c++23 '-DIDEMPOTENCY_VERSION=""' -Iextension -Isql -Iclient -Iclient/include -isystem "$server")
+extension=(-std=c++23 '-DIDEMPOTENCY_VERSION=""' -Iextension -Isql -Iclient -Iclient/include -isystem "$("$pg_config" --includedir-server)")
+read -ra adapter <<<"-Iclient/include $(pkg-config --cflags cpp-httplib libpq)"
+adapter+=(-isystem "$build/drogon" -isystem "$build/drogon/jsoncpp")
 # The sources in older_files get no lint pass, so they are spared the checks that ask for a newer style.
 newer_checks=-modernize-use-ranges,-modernize-use-integer-sign-comparison,-misc-const-correctness
 newer_checks+=,-readability-container-contains,-readability-simplify-boolean-expr,-bugprone-unchecked-optional-access
-export build server newer_checks
+
 tidy() { # SOURCE
-  local log spared=
-  ! grep -qxF "$1" tests/static/older_files || spared=$newer_checks
+  local log checks='' options
+  ! grep -qxF "$1" tests/static/older_files || checks=$newer_checks
   case $1 in
-    extension/*) set -- "$1" -- "${@:2}" ;;
-    *) set -- "$1" -p "$build" ;;
+    extension/*) options=(-- "${extension[@]}") ;;
+    client/include/*) options=(-- -x c++-header -std=c++20 "${adapter[@]}") ;;
+    client/examples/* | tests/*)
+      checks='-*,bugprone-unchecked-optional-access'
+      options=(--line-filter='[{"name": ".hpp"}]' --header-filter=client/include/ -- -std=c++23 -Iclient -Itests/support "${adapter[@]}")
+      ;;
+    *) options=(-p "$build") ;;
   esac
-  if log=$(clang-tidy-22 --quiet --checks="$spared" "$@" 2>/dev/null); then ok "clang_tidy $1"; else not_ok "clang_tidy $1" && echo "$log" && return 1; fi
+  if log=$("${clang_tidy[@]}" --checks="$checks" "$1" "${options[@]}" 2>/dev/null); then ok "clang_tidy $1"; else not_ok "clang_tidy $1" && echo "$log" && return 1; fi
 }
-export -f tidy ok not_ok
-mapfile -t sources < <(if [ $# -gt 0 ]; then printf '%s\n' "$@"; else tests/support/files.sh | grep -E '^(client|extension)/.*\.cpp$' | grep -v '^client/examples/'; fi)
 # The largest come first, so that none is waited for at the end.
-printf '%s\n' "${sources[@]}" | xargs stat --format='%s %n' | sort -rn | cut -d ' ' -f 2 |
-  xargs -P "$jobs" -I{} bash -c 'tidy "$@"' tidy {} "${extension[@]}" || failed=1
+stat --format='%s %n' "${sources[@]}" | sort -rn | cut -d ' ' -f 2 |
+  xargs -P "$jobs" -n 1 bash -c "$(declare -p build clang_tidy extension adapter newer_checks && declare -f tidy ok not_ok)"$'\ntidy "$1"' tidy || failed=1
 [ $# = 0 ] || exit "$failed"
 
 # Left to taste: a loop may be clearer than an algorithm, and a local variable may be called like a function.
