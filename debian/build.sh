@@ -12,12 +12,8 @@ tests/support/files.sh | tar --create --files-from=- | tar --extract --directory
 cd "$folder/source"
 # The package names hold the server versions, which this machine's release decides.
 pg_buildext updatecontrol
-# A package has to run with the libstdc++ of its release, so that release's compiler builds it. make deps has checked
-# the other tools, and CMake can be newer than Debian's.
-mkdir "$folder/tools"
-ln -s "$(command -v cmake)" "$(command -v ctest)" "$folder/tools"
-PATH=$folder/tools:/usr/bin:/bin:$PATH
+# make deps has checked the tools, and dpkg would not see a GCC or a CMake that is not Debian's.
 dpkg-buildpackage --no-check-builddeps --unsigned-source --unsigned-changes >"$folder/build.log" 2>&1 || { tail -n 50 "$folder/build.log" >&2; exit 1; }
 cd "$folder"
-rm -rf source tools
+rm -rf source
 ls -- *.deb

@@ -18,7 +18,6 @@ get() { apt-get -q -y install --no-install-recommends "$@"; }
 
 names=$(for file in ./*.deb; do dpkg-deb --field "$file" Package; done)
 version=$(sed -n 's/^postgresql-\([0-9]*\)-pg-idempotency$/\1/p' <<<"$names" | sort -n | tail -n 1)
-soversion=$(sed -n 's/^libidempotency\([0-9]\+\)$/\1/p' <<<"$names")
 examples=/usr/share/doc/libidempotency-dev/examples
 conninfo='host=/var/run/postgresql user=postgres dbname=shop'
 
@@ -46,7 +45,7 @@ tools() {
 # Nothing but a compiler is there, so what the package needs must come with it.
 with_cmake() { cmake -S . -B "$work/cmake" && cmake --build "$work/cmake" && "$work/cmake/consumer"; }
 with_pkg_config() { make OUT="$work" && "$work/consumer"; }
-shared() { grep -q "libidempotency\.so\.$soversion => /" <<<"$(ldd "$work/consumer")"; }
+static() { ! grep libidempotency <<<"$(ldd "$work/consumer")"; }
 orders_server() {
   local suggested
   suggested=$(dpkg-query --show --showformat='${Suggests}' libidempotency-dev | tr -d ',')
@@ -73,6 +72,8 @@ purge() {
 }
 server_goes_on() { [ "$(as_postgres psql -At --dbname shop --command 'SELECT count(*) > 0 FROM idempotency_keys')" = t ]; }
 
+# The server and the tools get only Debian's libstdc++. The programs that we compile afterwards need that of GCC 16.
+mv /etc/ld.so.conf.d/00-gcc.conf "$work" && ldconfig
 test_that apt_installs_the_packages packages
 test_that postgres_makes_a_cluster cluster
 test_that create_extension_finds_it extension
@@ -80,9 +81,10 @@ test_that migrate_makes_the_tables migrations
 test_that autopkgtest_passes as_postgres /packages/replay
 test_that the_tools_run tools
 test_that pg_idempotency_sets_up_a_database set_up
+mv "$work/00-gcc.conf" /etc/ld.so.conf.d && ldconfig
 test_that cmake_finds_the_library with_cmake
 test_that pkg_config_finds_the_library with_pkg_config
-test_that the_library_is_shared shared
+test_that the_library_is_static static
 test_that the_example_builds_on_the_library orders_server
 test_that the_story_is_played story
 test_that purge_leaves_no_file purge

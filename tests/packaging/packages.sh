@@ -17,8 +17,8 @@ chroot() {
   local release
   # shellcheck disable=SC1091
   release=$(. /etc/os-release && echo "$VERSION_CODENAME")
-  tests/support/chroot.sh make "$work/chroot" "$release" g++,make,pkg-config,curl &&
-    tests/support/chroot.sh add "$work/chroot" cmake &&
+  tests/support/chroot.sh make "$work/chroot" "$release" make,pkg-config,curl &&
+    tests/support/chroot.sh add "$work/chroot" cmake gcc &&
     mkdir "$work/chroot/packages" && cp -r tests/packaging/* debian/tests/replay "$work/chroot/packages" &&
     find "$source/build/deb" -name '*.deb' -not -name '*-dbgsym_*' -exec cp {} "$work/chroot/packages" \;
 }
