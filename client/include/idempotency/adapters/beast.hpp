@@ -1,8 +1,6 @@
 // The stage on Boost.Beast: turns a request that you have read into the response to write.
 #pragma once
 
-#include <boost/beast/http/message.hpp>
-#include <boost/beast/http/string_body.hpp>
 #include <string>
 #include <utility>
 

@@ -1,6 +1,9 @@
 // Translates between the messages of Boost.Beast and ours.
 #pragma once
 
+// First, because the Beast of Boost 1.74 needs it, and does not include it.
+#include <cstdint>
+
 #include <boost/beast/http/message.hpp>
 #include <boost/beast/http/string_body.hpp>
 #include <boost/version.hpp>
