@@ -96,6 +96,7 @@ def test_problem_has_only_the_headers_of_the_hook(t: Trial, when: Failing) -> No
     response = post(t, script(write(), when(failure("40001"))), erase="Trace")
     expect_problem(response, 503, "service_unavailable")
     assert (response.header("Trace"), response.header("Seen")) == ("first", None)
+    assert response.header("User-At-End") == "ann"
 
 
 @pytest.mark.parametrize("owner", ["hook", "handler"])

@@ -38,6 +38,9 @@ suite(http_servers.payments SECONDS 20 BUILDS extension installed orders_server 
 suite(http_servers.temporaries SECONDS 12 BUILDS extension installed orders_server INSTALLS @pytest @adapters
   RUNS ${pytest} tests/unit/temporaries_test.py)
 
+# The adapters compile as a program's first header, and with the Response of the newest cpp-httplib.
+suite(http_servers.headers SECONDS 15 INSTALLS @pytest @orders @boost RUNS ${pytest} tests/unit/adapter_headers_test.py)
+
 # Requests with a key recover from a silent or read-only primary and from a new password, and wait for a stalled
 # standby.
 suite(failover.stage SECONDS 36 BUILDS extension stage_service idempotency_protocol INSTALLS @protocol

@@ -46,14 +46,22 @@ extern template struct Expose<Delete, &Server::delete_handlers_, &Server::delete
 extern template struct Expose<ReadContent, &Server::read_content>;
 // clang-format on
 
+bool has_content_provider(const auto& response) {
+    if constexpr (requires { response.owned_provider_; }) {  // from httplib 0.73 on
+        return response.owned_provider_.provider != nullptr;
+    } else {
+        return response.content_provider_ != nullptr;
+    }
+}
+
 /// Whether httplib will get the body later, from a content provider or a file.
 template <typename Response>
 bool is_streamed(const Response& response) {
     // Test for the public name, so that a change of the private name fails to compile.
     if constexpr (requires(Response other) { other.set_file_content(""); }) {
-        return response.content_provider_ || !response.file_content_path_.empty();
+        return has_content_provider(response) || !response.file_content_path_.empty();
     } else {
-        return static_cast<bool>(response.content_provider_);
+        return has_content_provider(response);
     }
 }
 
@@ -175,6 +183,7 @@ void move_readers(Server& server, Method method) {
         }
         const auto earlier = static_cast<std::size_t>(route - plain.begin());
         (server.*reading_routes).emplace_back(in_order(server, plain, earlier, std::move(route->first), *reader));
+        // NOLINTNEXTLINE(clang-analyzer-cplusplus.NewDeleteLeaks): the std::function of the route owns that memory
         route = plain.erase(route);
     }
 }

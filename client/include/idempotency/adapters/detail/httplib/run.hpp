@@ -16,6 +16,26 @@ namespace idempotency::detail {
 
 inline int status_of(const httplib::Response& response) { return response.status == -1 ? 200 : response.status; }
 
+/// Copies the public members of a response. That leaves out its stream, which must be released only once, and which is
+/// why a response has no copy constructor from httplib 0.73 on.
+template <typename Response>
+Response copy_without_stream(const Response& original) {
+    Response copy;
+    copy.version = original.version;
+    copy.status = original.status;
+    copy.reason = original.reason;
+    copy.headers = original.headers;
+    copy.body = original.body;
+    copy.location = original.location;
+    if constexpr (requires { original.trailers; }) {
+        copy.trailers = original.trailers;
+    }
+    if constexpr (requires { original.user_data; }) {
+        copy.user_data = original.user_data;
+    }
+    return copy;
+}
+
 /// The run of a keyed handler, which gets the response as the server and its hooks have prepared it, with
 /// their headers and their user_data. Only the handler's part of the response is stored, because the hooks run again
 /// for a retry.
@@ -24,18 +44,13 @@ public:
     explicit HttplibRun(httplib::Response& response) : response_(response) {}
 
     /// Call it before the handler runs.
-    void begin() {
-        if (httplib_routes::is_streamed(response_)) {
-            prepared_.emplace().headers = response_.headers;  // a whole copy would release the stream a second time
-        } else {
-            prepared_ = response_;
-        }
-    }
+    void begin() { prepared_ = copy_without_stream(response_); }
 
     /// Undoes the changes of the handler.
     void discard() {
-        const httplib::Response discarded = response_;  // its destructor releases a stream, and an assignment does not
-        response_ = *prepared_;
+        // Its destructor releases a stream. Before httplib 0.73, an assignment does not.
+        const httplib::Response discarded = std::move(response_);
+        response_ = copy_without_stream(prepared_.value());
         taken_status_.reset();
     }
 
@@ -66,12 +81,12 @@ public:
 private:
     /// Whether this header was there before the handler ran. Each cookie counts by itself. The lines of any other
     /// header count together, because a replay replaces them together.
-    bool is_prepared(const std::string& name, const std::string& value) const {
+    [[nodiscard]] bool is_prepared(const std::string& name, const std::string& value) const {
         if (is_header(name, "Content-Type")) {
             // Content-Type belongs to the body, so it is always stored.
             return false;
         }
-        const auto [first, last] = prepared_->headers.equal_range(name);
+        const auto [first, last] = prepared_.value().headers.equal_range(name);
         if (is_header(name, "Set-Cookie")) {
             return std::any_of(first, last, [&value](const auto& line) { return line.second == value; });
         }
@@ -79,7 +94,7 @@ private:
         return std::equal(first, last, first_now, last_now);
     }
 
-    bool is_of_handler(const http::Response& result) const {
+    [[nodiscard]] bool is_of_handler(const http::Response& result) const {
         const bool replaces_stream = httplib_routes::is_streamed(response_) && !result.body.empty();
         return result.status == taken_status_ && !replaces_stream;
     }
