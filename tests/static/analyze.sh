@@ -41,6 +41,7 @@ read -ra adapter <<<"-Iclient/include $(pkg-config --cflags cpp-httplib libpq)"
 adapter+=(-isystem "$build/drogon" -isystem "$build/drogon/jsoncpp")
 # The sources in older_files get no lint pass, so they are spared the checks that ask for a newer style.
 newer_checks=-modernize-use-ranges,-modernize-use-integer-sign-comparison,-misc-const-correctness
+newer_checks+=,-modernize-return-braced-init-list,-cppcoreguidelines-owning-memory
 newer_checks+=,-readability-container-contains,-readability-simplify-boolean-expr,-bugprone-unchecked-optional-access
 
 tidy() { # SOURCE

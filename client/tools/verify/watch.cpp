@@ -355,7 +355,7 @@ idempotency::Rows Watch::run(std::string_view sql, const std::vector<idempotency
         transaction.queue("SET LOCAL client_min_messages = warning");
         rows = transaction.execute(sql, parameters);
     });
-    return *rows;
+    return std::move(rows).value();
 }
 
 }  // namespace verify
