@@ -57,7 +57,7 @@ void serve_with_httplib(const Service& service, const std::string& host, int por
     httplib::Server server;
     idempotency::HttplibAdapter::configure(server, service.threads, body_limit);
     server.set_error_handler([&](const httplib::Request& request, httplib::Response& response) {
-        if (response.body.empty() && (response.status == 413 || !response.headers.contains("Correlation-Id"))) {
+        if (response.body.empty() && (response.status == 413 || !response.has_header("Correlation-Id"))) {
             // httplib has no 405 of its own: a path without the method is as unknown to it as any other.
             adapter.refuse(request, response, refusal(service.routes, request.path, response.status));
         }
