@@ -20,8 +20,9 @@
 //   give up on such a connection after two seconds.
 // - We cannot close Drogon's connections. So add the TCP settings of docs/packages.md to your connection string, and
 //   after a switchover, end the sessions on the old primary.
-// - Drogon drops SQLSTATEs, so we cannot tell that an error is temporary. With own commits, a lock on the key table
-//   that outlasts statement_timeout or lock_timeout therefore loses the stored response, or leaves an open case.
+// - We read no SQLSTATEs, because Drogon drops them before 1.9.14, so we cannot tell that an error is temporary. With
+//   own commits, a lock on the key table that outlasts statement_timeout or lock_timeout therefore loses the stored
+//   response, or leaves an open case.
 // - A write to one of the bookkeeping_tables marks the key after SET ROLE, or above READ COMMITTED.
 //
 // WHAT ONE TRANSACTION REFUSES

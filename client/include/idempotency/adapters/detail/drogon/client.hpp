@@ -48,6 +48,11 @@ public:
     bool hasAvailableConnections() const noexcept override { return true; }
     void setTimeout(double) override { LOG_WARN << "idempotency: setTimeout has no effect in a keyed request"; }
     void closeAll() override {}
+#if IDEMPOTENCY_DROGON_VERSION >= 10914
+    void setReconnectInterval(double) override {
+        LOG_WARN << "idempotency: setReconnectInterval has no effect in a keyed request";
+    }
+#endif
 
 protected:
     virtual void run(Statement statement) = 0;

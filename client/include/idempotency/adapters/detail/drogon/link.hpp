@@ -1,5 +1,6 @@
 // One transaction on a connection of Drogon's pool, which answers every statement, even if the connection is lost.
-// Drogon drops the SQLSTATE of an error. This file asks for the state of the connection, and never reads a message.
+// Before 1.9.14, Drogon drops the SQLSTATE of an error. This file asks for the state of the connection, and never reads
+// a message.
 #pragma once
 
 #include <drogon/orm/DbClient.h>
