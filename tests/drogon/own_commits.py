@@ -1,8 +1,10 @@
 """What is special about own commits on Drogon. The conformance program has the rest."""
 
+import socket
 from collections.abc import Callable
 from typing import Literal
 
+from client import Response
 from proxy import LOSE_END, LOSE_REPLY
 from rules.bookkeeping import AUDIT
 from rules.log import lines_with, the_line_with
@@ -28,6 +30,30 @@ def expect_stream_is_sent_once(t: Trial, route: str) -> None:
 @test
 def stream_is_sent_once_with_own_commits(t: Trial) -> None:
     expect_stream_is_sent_once(t, "/own_stream")
+
+
+@test
+def file_or_stream_keeps_its_custom_status(t: Trial) -> None:
+    def post(body: str, status: int) -> Response:
+        return t.post(route="/own_custom", headers=[("Body", body), ("Custom-Status", str(status))])
+
+    for body in ("file", "stream"):
+        t.key = new_key()
+        expect_fresh(post(body, 429), 429)
+        expect_fresh(post(body, 299), 299)
+        retry = post(body, 299)
+        expect_problem(retry, 409, "response_not_kept")
+        expect(retry.json()["first_status"], 299, f"first status of the {body}")
+
+
+@test
+def stream_has_no_chunks_in_http_1_0(t: Trial) -> None:
+    request = f"POST /own_stream HTTP/1.0\r\nIdempotency-Key: {t.key}\r\nUser: {t.user}\r\n\r\n"
+    host, port = t.address.split(":")
+    with socket.create_connection((host, int(port)), timeout=30) as client:
+        client.sendall(request.encode())
+        response = client.makefile("rb").read()
+    expect(response.partition(b"\r\n\r\n")[2], b"receipt", "body")
 
 
 @test

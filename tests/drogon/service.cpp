@@ -286,6 +286,14 @@ void add_routes_with_callbacks() {
     for (const char* path : {"/stream", "/own_stream"}) {
         add_route(path, [](const auto& request, const Reply& reply) { order(request, reply, streamed_receipt()); });
     }
+    add_route("/own_custom", [](const auto& request, const Reply& reply) {
+        // Drogon would read a small file into the body, so this one is the program itself.
+        const HttpResponsePtr response = request->getHeader("Body") == "file"
+                                             ? HttpResponse::newFileResponse("/proc/self/exe", 0, 300'000, false)
+                                             : streamed_receipt();
+        response->setCustomStatusCode(std::stoi(request->getHeader("Custom-Status")));
+        order(request, reply, response);
+    });
     add_route("/own_silent", [](const auto&, const Reply&) {});
     add_route("/own_effect", [](const auto& request, const Reply& reply) {
         idempotency::mark_effect(request, [reply](bool is_marked) { reply(with_status(is_marked ? 502 : 500)); });

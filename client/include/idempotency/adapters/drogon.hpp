@@ -10,7 +10,6 @@
 // - A request with a key passes through your pre-handling advices twice, and through your filters too unless the route
 //   has DrogonMiddleware, which needs Drogon 1.9.5.
 // - Call enableCompressedRequest(true), or a retry that is compressed differently can get a 422.
-// - A file or a stream counts as a 200 if its status comes from setCustomStatusCode, so use setStatusCode for those.
 // - Drogon ignores a second Idempotency-Key header.
 // - A handler that takes a RequestStreamPtr gets a 500, because we cannot hash its body. Remove that parameter, or set
 //   keyed to false. With enableRequestStream, an empty chunked body causes the same 500 on any route.

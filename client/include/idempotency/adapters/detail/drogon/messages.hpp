@@ -42,10 +42,6 @@ inline bool is_stream(const drogon::HttpResponse& response) {
     return !response.sendfileName().empty() || response.streamCallback();
 }
 
-inline int status_of(drogon::HttpResponse& response) {
-    return is_stream(response) ? response.statusCode() : rendered_status_of(response);
-}
-
 /// Parses JSON. We avoid Drogon's own parser, because it would write an invalid body into the log.
 inline std::optional<Json::Value> json_in(const std::string& body) {
     std::istringstream stream(body);

@@ -19,10 +19,15 @@ void render_head(drogon::HttpResponse* response, trantor::MsgBuffer& head) asm(
 
 /// The status that Drogon would send. statusCode() does not show a status from setCustomStatusCode(), and nothing else
 /// in Drogon's interface does, so we read the status line.
-/// @param response must not be a stream, to which rendering would add a header
-inline int rendered_status_of(drogon::HttpResponse& response) {
+inline int status_of(drogon::HttpResponse& response) {
+    const auto has_encoding = [&response] { return !response.getHeader("Transfer-Encoding").empty(); };
+    const bool had_encoding = has_encoding();
     trantor::MsgBuffer head;
     render_head(&response, head);
+    // Rendering chooses chunks for a stream, but Drogon does not know yet whether the client has only HTTP/1.0.
+    if (!had_encoding && has_encoding()) {
+        response.removeHeader("Transfer-Encoding");
+    }
     const std::string_view line(head.peek(), head.readableBytes());
     return std::stoi(std::string(line.substr(line.find(' '), 4)));
 }
