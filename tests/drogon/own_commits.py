@@ -8,11 +8,13 @@ from client import Response
 from proxy import LOSE_END, LOSE_REPLY
 from rules.bookkeeping import AUDIT
 from rules.log import lines_with, the_line_with
-from script import THROW, action, commit, in_attempts, insert, notice, script, sql, write
+from script import AS_VISITOR, GATE, THROW, action, commit, in_attempts, insert, notice, script
+from script import sql, write
 from trial import Trial, expect, expect_fresh, expect_problem, expect_replay, new_key
 
 TESTS: list[Callable[[Trial], None]] = []
 OWN = "/own"
+SERIALIZABLE = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"
 
 
 def test(function: Callable[[Trial], None]) -> Callable[[Trial], None]:
@@ -107,6 +109,63 @@ def mark_does_not_disturb_a_role_or_an_isolation_level(t: Trial) -> None:
         expect_fresh(t.post(script(commit(*actions), status=500), OWN, key=key), 500)
         expect_problem(t.post(route=OWN, key=key), 409, "outcome_unknown")
         expect(t.take_effects().count("order"), 1, "orders")
+
+
+@test
+def serialization_failure_lets_the_retry_run_under_any_role(t: Trial) -> None:
+    read = "SELECT count(*) FROM conformance.effects"
+    for role in ([], [AS_VISITOR]):
+        t.key = new_key()
+        with t.closed_gate():
+            call = t.start(script(commit(sql(SERIALIZABLE), *role, sql(read), write(), GATE)), OWN)
+            t.wait_at_gate()
+            for statement in SERIALIZABLE, read, insert("rival"):
+                t.rival.execute(statement)
+            t.rival.commit()
+        expect_fresh(call.response(), 500)
+        expect_fresh(t.post(script(write()), OWN))
+        expect(t.take_effects(), ["order", "rival"], "effects")
+
+
+@test
+def parallel_transactions_commit_under_stricter_isolation(t: Trial) -> None:
+    """The slow mark of one transaction is still open when the other one wants to commit."""
+    with t.trigger_on_key("mark", "SELECT pg_sleep(0.2)"):
+        for level in ("REPEATABLE READ", "SERIALIZABLE"):
+            headers = [("Isolation", level)]
+            expect_fresh(t.post(route="/own_parallel", key=new_key(), headers=headers))
+            expect(t.take_effects(), ["order", "order"], "effects")
+
+
+def commit_runs_under_the_role_of_the_handler(t: Trial) -> None:
+    """Only the commit fills a held cursor, which then stays in the session."""
+    cursor = """DECLARE held CURSOR WITH HOLD FOR
+                SELECT conformance.attempt(1, 'SELECT 1 / (current_user <> session_user)::integer')"""
+    handler = script(commit(AS_VISITOR, write(), sql(cursor)))
+    expect_fresh(t.post(handler, OWN))
+    t.expect_attempts(1)
+
+
+@test
+def bookkeeping_does_not_mark_under_a_role_or_an_isolation_level(t: Trial) -> None:
+    for setting in (AS_VISITOR, sql(SERIALIZABLE)):
+        t.key = new_key()
+        expect_fresh(t.post(script(commit(setting, AUDIT), THROW), OWN), 500)
+        expect_fresh(t.post(route=OWN))
+
+
+def mark_that_returns_no_row_does_not_end_the_service(t: Trial) -> None:
+    t.execute("ALTER FUNCTION idempotency_mark RENAME TO real_mark")
+    t.execute(
+        "CREATE FUNCTION idempotency_mark(uuid, uuid, uuid, boolean) RETURNS SETOF boolean"
+        " LANGUAGE sql AS 'SELECT true WHERE false'"
+    )
+    try:
+        first = t.post(script(write()), OWN)
+    finally:
+        t.execute("DROP FUNCTION idempotency_mark")
+        t.execute("ALTER FUNCTION real_mark RENAME TO idempotency_mark")
+    expect_replay(t.post(route=OWN), first)
 
 
 @test

@@ -294,6 +294,19 @@ void add_routes_with_callbacks() {
         response->setCustomStatusCode(std::stoi(request->getHeader("Custom-Status")));
         order(request, reply, response);
     });
+    add_route("/own_parallel", [](const auto& request, const Reply& reply) {
+        const auto commits = std::make_shared<std::atomic<int>>(0);
+        const auto count = [commits, reply](bool has_committed) {
+            if (!has_committed || ++*commits == 2) {
+                reply(with_status(has_committed ? 201 : 500));
+            }
+        };
+        for (const TransactionPtr& transaction :
+             {db(request)->newTransaction(count), db(request)->newTransaction(count)}) {
+            transaction->execSqlSync("SET TRANSACTION ISOLATION LEVEL " + request->getHeader("Isolation"));
+            transaction->execSqlSync(insert, "order");
+        }
+    });
     add_route("/own_silent", [](const auto&, const Reply&) {});
     add_route("/own_effect", [](const auto& request, const Reply& reply) {
         idempotency::mark_effect(request, [reply](bool is_marked) { reply(with_status(is_marked ? 502 : 500)); });

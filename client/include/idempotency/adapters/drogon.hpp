@@ -22,7 +22,7 @@
 // - We read no SQLSTATEs, because Drogon drops them before 1.9.14, so we cannot tell that an error is temporary. With
 //   own commits, a lock on the key table that outlasts statement_timeout or lock_timeout therefore loses the stored
 //   response, or leaves an open case.
-// - A write to one of the bookkeeping_tables marks the key after SET ROLE, or above READ COMMITTED.
+// - A transaction that writes and then turns READ ONLY is marked before its commit, so the mark stays if that fails.
 //
 // WHAT ONE TRANSACTION REFUSES
 //
@@ -143,11 +143,10 @@ inline void protect(DrogonSender sender, DrogonOptions options = {});
 /// **With own commits:**
 /// - The handler can go on after a failed statement, and has no deadline. If a statement has failed and the key has no
 ///   mark, the response is not stored, so the retry runs.
-/// - Before the mark, a statement costs five round trips if it only reads, and seven if it writes. After the mark, each
-///   one costs what it does without a key.
+/// - Before the mark, a statement costs five round trips if it only reads, and seven if it writes. After SET ROLE, the
+///   mark costs two more. After the mark, each statement costs what it does without a key.
 /// - The service opens one more connection when it first has to mark a key outside of the handler's transaction. That
-///   happens for mark_effect(), for a statement such as CALL, and for a transaction that is read-only, has another
-///   role, or is stricter than READ COMMITTED.
+///   happens for mark_effect(), for a statement such as CALL, and for a transaction that is read-only.
 /// - The response waits for statements and transactions that began before the mark. After two seconds, we mark the key
 ///   and send the response.
 /// - A stream or a file is sent as usual, and retries get response_not_kept.

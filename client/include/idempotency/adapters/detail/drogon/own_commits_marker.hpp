@@ -7,6 +7,7 @@
 
 #include <atomic>
 #include <chrono>
+#include <deque>
 #include <functional>
 #include <map>
 #include <memory>
@@ -96,6 +97,43 @@ private:
     std::map<std::string, orm::DbClientPtr> clients_;
 };
 
+/// Runs the marks of one attempt one after the other. Threads can share it.
+/// Above READ COMMITTED, a mark fails if a parallel transaction has just marked, and Drogon would then roll back the
+/// handler's work. A mark that has waited for its turn sees that it is no longer needed.
+class MarkQueue : public std::enable_shared_from_this<MarkQueue> {
+public:
+    /// @param mark is called in any thread, and calls its argument once, when it has ended
+    /// @param then gets the result of the mark
+    void run(std::function<void(const Done&)> mark, const Done& then) {
+        const Done end = [self = shared_from_this(), then](const std::exception_ptr& error) {
+            self->start_next();
+            then(error);
+        };
+        std::unique_lock lock(mutex_);
+        if (std::exchange(is_busy_, true)) {
+            return waiting_.push_back(std::bind_front(std::move(mark), end));
+        }
+        lock.unlock();
+        mark(end);
+    }
+
+private:
+    void start_next() {
+        std::unique_lock lock(mutex_);
+        is_busy_ = !waiting_.empty();
+        if (is_busy_) {
+            const std::function<void()> next = std::move(waiting_.front());
+            waiting_.pop_front();
+            lock.unlock();
+            next();
+        }
+    }
+
+    std::mutex mutex_;
+    bool is_busy_ = false;
+    std::deque<std::function<void()>> waiting_;
+};
+
 /// An attempt, and the ways to mark its key. Threads can share it, and so do its copies.
 class Marker {
 public:
@@ -113,7 +151,53 @@ public:
 
     /// Commits the mark now, if the attempt needs one.
     /// @param then is called in any thread. After an error, the effect must not happen.
-    void mark_first(const Done& then) const {
+    void mark_first(const Done& then) const { queue_->run(std::bind_front(&Marker::mark_beside, *this), then); }
+
+    /// Commits a transaction of the handler, together with the mark if PostgreSQL counts the transaction as a write.
+    /// Call it in the link's event loop.
+    /// @param has_effect marks the key even without a write
+    /// @param then is called in that loop
+    void commit(const std::shared_ptr<Link>& link, bool has_effect, const Done& then) const {
+        const auto decide = [self = *this, link, has_effect, then](const orm::Result& state) {
+            if (!has_effect && !state[0]["has_written"].as<bool>()) {
+                return link->commit(then);
+            }
+            const auto mark = [self, link, has_effect, state, then](const orm::Result&) {
+                if (state[0]["is_read_only"].as<bool>()) {
+                    return self.commit_behind_mark(link, then);
+                }
+                const auto in_loop = [self, link, has_effect, state](const Done& end) {
+                    link->loop().runInLoop([=] { self.commit_with_mark(link, has_effect, state[0], end); });
+                };
+                self.queue_->run(in_loop, then);
+            };
+            // Check deferred constraints before the mark, because they can fail, or wait for a parallel transaction of
+            // the handler.
+            link->run({.sql = "SET CONSTRAINTS ALL IMMEDIATE", .on_rows = mark, .on_error = then});
+        };
+        link->run({.sql = read_state, .on_rows = decide, .on_error = then});
+    }
+
+private:
+    /// Asks whether the transaction has written, and what the mark has to allow for. With Citus, a write on a
+    /// worker gives the transaction no id, but leaves a lock, except in a function with force_delegation. query_to_xml
+    /// lets the text name a table that only Citus has.
+    static constexpr const char* read_state = R"(
+        SELECT CASE
+            WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
+            WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
+            ELSE pg_catalog.query_to_xml($$
+              SELECT FROM pg_catalog.pg_locks
+              WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
+              UNION ALL
+              SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
+          END AS has_written,
+          pg_catalog.current_setting('transaction_read_only') = 'on' AS is_read_only,
+          pg_catalog.current_setting('transaction_isolation') = 'serializable' AS is_serializable,
+          CASE WHEN CURRENT_USER <> SESSION_USER THEN CURRENT_USER END AS role)";
+
+    /// Marks on the spare connection.
+    void mark_beside(const Done& then) const {
         if (!attempt_->needs_mark()) {
             return then(nullptr);
         }
@@ -131,60 +215,34 @@ public:
         });
     }
 
-    /// Commits a transaction of the handler, together with the mark if PostgreSQL counts the transaction as a write.
-    /// Call it in the link's event loop.
-    /// @param has_effect marks the key even without a write
-    /// @param then is called in that loop
-    void commit(const std::shared_ptr<Link>& link, bool has_effect, const Done& then) const {
-        const auto decide = [self = *this, link, has_effect, then](const orm::Result& state) {
-            if (!has_effect && !state[0]["has_written"].as<bool>()) {
-                return link->commit(then);
-            }
-            const bool is_plain = state[0]["is_plain"].as<bool>();
-            const auto mark = [self, link, has_effect, is_plain, then](const orm::Result&) {
-                if (is_plain && self.attempt_->needs_mark()) {
-                    return self.commit_with_mark(link, has_effect, then);
-                }
-                self.commit_behind_mark(link, then);
-            };
-            // Check deferred constraints before the mark, because they can fail, or wait for a parallel transaction of
-            // the handler.
-            link->run({.sql = "SET CONSTRAINTS ALL IMMEDIATE", .on_rows = mark, .on_error = then});
-        };
-        link->run({.sql = read_state, .on_rows = decide, .on_error = then});
-    }
-
-private:
-    /// Asks whether the transaction has written, and whether it is plain enough for the mark. With Citus, a write on a
-    /// worker gives the transaction no id, but leaves a lock, except in a function with force_delegation. query_to_xml
-    /// lets the text name a table that only Citus has.
-    static constexpr const char* read_state = R"(
-        SELECT CASE
-            WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN true
-            WHEN pg_catalog.to_regclass('pg_catalog.pg_dist_object') IS NULL THEN false
-            ELSE pg_catalog.query_to_xml($$
-              SELECT FROM pg_catalog.pg_locks
-              WHERE pid = pg_catalog.pg_backend_pid() AND mode = 'RowExclusiveLock'
-              UNION ALL
-              SELECT FROM pg_catalog.pg_dist_object WHERE force_delegation$$, false, true, '')::text <> ''
-          END AS has_written,
-          pg_catalog.current_setting('transaction_isolation') = 'read committed'
-          AND pg_catalog.current_setting('transaction_read_only') = 'off'
-          AND CURRENT_USER = SESSION_USER AS is_plain)";
-
-    /// Marks inside a plain transaction, in which neither the role nor the mode can make the mark fail.
-    void commit_with_mark(const std::shared_ptr<Link>& link, bool has_effect, const Done& then) const {
+    /// Marks inside the handler's transaction, so that a commit that fails leaves no mark.
+    /// @param state the row of read_state
+    void commit_with_mark(const std::shared_ptr<Link>& link, bool has_effect, const orm::Row& state,
+                          const Done& then) const {
+        if (!attempt_->needs_mark()) {
+            return link->commit(then);
+        }
         const own_commits::MarkSql& sql = attempt_->sql();
         Statement mark = statement_of(has_effect ? sql.mark : sql.mark_if_written());
         const auto has_marked = std::make_shared<bool>(false);
-        mark.on_rows = [has_marked](const orm::Result& rows) { *has_marked = rows[0][0].as<bool>(); };
-        // Drogon drops the SQLSTATE, but in a plain transaction a refused mark means that the key is gone.
-        mark.on_error = [attempt = attempt_, link](const std::exception_ptr&) {
-            if (link->failure().value().sqlstate() == Link::unknown_error) {
-                attempt->note_error("IK008");
-            }
+        mark.on_rows = [has_marked](const orm::Result& rows) {
+            *has_marked = first_row(rows) == protocol::Values{"t"};
         };
-        link->run(std::move(mark));
+        // We have no SQLSTATE, but without serialization failures a refused mark means that the key is gone.
+        if (!state["is_serializable"].as<bool>()) {
+            mark.on_error = [attempt = attempt_, link](const std::exception_ptr&) {
+                if (link->failure().value().sqlstate() == Link::unknown_error) {
+                    attempt->note_error("IK008");
+                }
+            };
+        }
+        if (state["role"].isNull()) {
+            link->run(std::move(mark));
+        } else {  // the handler's role may have no access to our schema
+            link->run({"SET LOCAL role TO DEFAULT"});
+            link->run(std::move(mark));
+            link->run({"SELECT pg_catalog.set_config('role', $1, true)", {state["role"].as<std::string>()}});
+        }
         link->commit([attempt = attempt_, has_marked, then](const std::exception_ptr& error) {
             if (!error && *has_marked) {
                 attempt->note_mark();
@@ -193,8 +251,8 @@ private:
         });
     }
 
-    /// Marks on the spare connection, and then commits a transaction that is not plain. Such a transaction cannot call
-    /// idempotency_mark without risking an error, so even a write to bookkeeping tables marks the key.
+    /// Marks on the spare connection, and then commits a read-only transaction. Such a transaction cannot call
+    /// idempotency_mark, so even an earlier write to bookkeeping tables marks the key.
     void commit_behind_mark(const std::shared_ptr<Link>& link, const Done& then) const {
         mark_first([link, then](const std::exception_ptr& error) {
             link->loop().queueInLoop([link, then, error] {
@@ -209,6 +267,7 @@ private:
 
     std::shared_ptr<own_commits::Attempt> attempt_;
     RunBeside run_beside_;
+    std::shared_ptr<MarkQueue> queue_ = std::make_shared<MarkQueue>();
 };
 
 }  // namespace idempotency::on_drogon
