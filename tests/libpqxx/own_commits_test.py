@@ -17,13 +17,14 @@ from proxy import Proxy
 from rules.bookkeeping import AUDIT
 from rules.own_commits import let_takeover_time_pass
 from script import GATE, HTML, KILL_SESSION, RANDOM, THROW, Action, action, at_commit, failure
-from script import hook, insert, script, sql, write
+from script import WAIT_AT_GATE, hook, insert, script, sql, write
 from trial import POOL_SIZE, Trial, expect_fresh, expect_problem, expect_replay, new_key
 
 PROGRAMS = int(os.environ["PROGRAMS"])
 ORDER = script(write(), RANDOM)
 MARK = action("mark")
 GATE_WITHOUT_POOL = action("gate", "dbname=test")
+SLOW_COMMIT = at_commit(WAIT_AT_GATE)["text"]
 UNMARKED, MARKED = 100, 101
 
 
@@ -273,9 +274,105 @@ def test_borrow_costs_one_round_trip(t: Trial, proxy: Proxy) -> None:
     assert proxy.kinds.count(b"Z") == 4  # the claim, the mark, the statement and the end
 
 
-def test_commit_as_sql_is_reported(t: Trial, log: Path) -> None:
-    expect_fresh(t.post(script(block("commit", write(), sql("COMMIT"))), "/own_secret"))
-    assert "call mark_effect() first" in log.read_text()
+def through(function: str, *statements: str) -> Action:
+    """Sends the statements through a function of one Work, and drops the Work."""
+    return action("through", function, *map(sql, statements))
+
+
+def major_version(t: Trial) -> int:
+    return int(t.post(route="/version").body)
+
+
+def expect_mark_before_the_commit(t: Trial, work: Action) -> None:
+    """The commit of the work has to wait at the gate."""
+    t.key = new_key()
+    with t.closed_gate():
+        call = t.start(script(work), "/own")
+        t.wait_at_gate()
+        assert t.stored("response_status") == MARKED, work
+    expect_fresh(call.response())
+
+
+def test_commit_as_sql_marks_first_through_each_function(t: Trial) -> None:
+    functions = ["exec", "exec0", "exec1", "exec_n"]
+    functions += ["exec_params", "exec_params0", "exec_params_n"]
+    if major_version(t) >= 7:
+        functions += ["exec with a description", "exec with a view", "exec with parameters"]
+        expect_fresh(post(t, script(through("exec with braces", "SELECT"))))
+    for function in functions:
+        expect_mark_before_the_commit(t, through(function, SLOW_COMMIT, "COMMIT"))
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        [SLOW_COMMIT, "/* done */ end"],
+        [SLOW_COMMIT, "COMMIT AND CHAIN"],
+        [f"{SLOW_COMMIT}; COMMIT"],
+        ["ROLLBACK", SLOW_COMMIT],
+        [f"ABORT; {SLOW_COMMIT}"],
+    ],
+    ids=["END", "AND CHAIN", "one text", "after ROLLBACK", "after ABORT in one text"],
+)
+def test_sql_that_commits_marks_first(t: Trial, statements: list[str]) -> None:
+    expect_mark_before_the_commit(t, through("exec", *statements))
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT '; COMMIT' -- ; COMMIT",
+        "SAVEPOINT a; ROLLBACK WORK TO a; RELEASE a",
+        "PREPARE plan AS SELECT; DEALLOCATE plan",
+        "ROLLBACK",
+    ],
+)
+def test_sql_that_commits_nothing_lets_the_retry_run(t: Trial, statement: str) -> None:
+    expect_fresh(post(t, script(through("exec", insert("undone"), statement), THROW)), 500)
+    expect_fresh(post(t))
+    t.expect_effects("order")
+
+
+def test_commit_as_sql_after_an_error_lets_the_retry_run(t: Trial) -> None:
+    failed = action("catch", "SELECT 1 / 0")
+    work = action("through", "exec_params", write("undone"), failed, sql("COMMIT"))
+    expect_fresh(post(t, script(work, THROW)), 500)
+    expect_fresh(post(t))
+    t.expect_effects("order")
+
+
+def test_commit_as_sql_commits_nothing_after_a_takeover(t: Trial) -> None:
+    slow = through("exec", WAIT_AT_GATE, insert("slow"), "COMMIT")
+    with t.closed_gate():
+        call = t.start(script(block("ignore", slow)), "/own")
+        t.wait_at_gate()
+        let_takeover_time_pass(t)
+        expect_fresh(post(t))
+    assert call.response().is_in_progress
+    t.expect_effects("order")
+
+
+def test_commit_as_sql_through_a_base_class_marks_first_or_is_reported(t: Trial, log: Path) -> None:
+    work = block("commit", sql(SLOW_COMMIT), sql("COMMIT"))
+    if major_version(t) < 7:  # later versions have no virtual function for a statement
+        expect_mark_before_the_commit(t, work)
+    else:
+        expect_fresh(t.post(script(work), "/own_secret"))
+        assert "call mark_effect() first" in log.read_text()
+
+
+def test_mark_that_returns_no_row_does_not_end_the_service(t: Trial) -> None:
+    t.execute("ALTER FUNCTION idempotency_mark RENAME TO real_mark")
+    t.execute(
+        "CREATE FUNCTION idempotency_mark(uuid, uuid, uuid) RETURNS SETOF boolean"
+        " LANGUAGE sql AS 'SELECT true WHERE false'"
+    )
+    try:
+        first = post(t)
+    finally:
+        t.execute("DROP FUNCTION idempotency_mark")
+        t.execute("ALTER FUNCTION real_mark RENAME TO idempotency_mark")
+    expect_replay(post(t), first)
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@
 
 #include <cstdio>
 #include <fstream>
+#include <map>
 #include <nlohmann/json.hpp>
 #include <thread>
 
@@ -65,6 +66,29 @@ int count_effects(pqxx::transaction_base& transaction) {
     stream.complete();
 #endif
     return count;
+}
+
+/// Sends SQL through the function with this name. The other actions call exec through a base class.
+template <typename Work>
+void send_through(const std::string& function, Work& work, const std::string& sql) {
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
+    const std::map<std::string, std::function<void()>> calls {
+        {"exec", [&] { work.exec(sql); }},
+                {"exec0", [&] { work.exec0(sql); }}, {"exec1", [&] { work.exec1(sql + "; SELECT 1"); }},
+            {"exec_n", [&] { work.exec_n(0, sql); }}, {"exec_params", [&] { work.exec_params(sql); }},
+            {"exec_params0", [&] { work.exec_params0(sql); }}, {"exec_params_n", [&] { work.exec_params_n(0, sql); }},
+#if PQXX_VERSION_MAJOR >= 7
+            {"exec with a description", [&] { work.exec(sql.c_str(), std::string_view("checkout")); }},
+        {"exec with a view", [&] { work.exec(std::string_view(sql)); }},
+            {"exec with parameters", [&] { work.exec(sql, pqxx::params{}); }},
+            {"exec with braces", [&] {
+                 work.exec(sql + " $1::integer + $2", {1, 2});
+             }},
+#endif
+    };
+#pragma GCC diagnostic pop
+    calls.at(function)();
 }
 
 /// Collects the tasks of the action "later", and starts their threads when the library has finished the request.
@@ -294,6 +318,18 @@ private:
         } else if (verb == "shortage") {
             Shortage::of_this_thread = text;
             try_to_connect();
+        } else if (verb == "through") {
+            with_work([&](Work& work) {
+                for (const json& statement : actions) {
+                    try {
+                        send_through(text, work, statement["text"]);
+                    } catch (const pqxx::sql_error&) {
+                        if (statement["do"] != "catch") {
+                            throw;
+                        }
+                    }
+                }
+            });
         } else if (verb == "mark") {
             libpqxx::Database::context().mark_effect();
         } else if (verb == "sleep") {
@@ -560,6 +596,7 @@ int main(int, char** arguments) {
     server.Post("/bare", [&](const httplib::Request& request, httplib::Response& response) {
         Script<pqxx::work>(borrow, pool, request).respond(response);
     });
+    server.Post("/version", [](const auto&, auto& response) { response.body = std::to_string(PQXX_VERSION_MAJOR); });
     server.Post("/lent", [&](const auto&, auto& response) { response.body = std::to_string(pool.lent()); });
 
     int listening = -1;

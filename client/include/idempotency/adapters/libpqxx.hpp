@@ -168,8 +168,11 @@ struct Options {
 /// - borrow() commits the mark before it returns, because we cannot know what you will do with the connection.
 /// - `Work tx(database)` sets the mark in its commit if it has written, at no further round trip. If a retry has taken
 ///   the key over, Work::commit throws pqxx::sql_error with IK008.
-/// - If you send COMMIT as SQL in such a Work, the mark comes after the write, and the log warns you. A crash in
-///   between lets a retry repeat the write, so call Context::mark_effect first.
+/// - If you send COMMIT as SQL with exec, exec0, exec1, exec_n or exec_params of such a Work, the key is marked first.
+///   libpqxx shows us only the result of other calls, such as query_value, a prepared statement, a pipeline or a
+///   subtransaction. That includes calls through a reference to a base class, except for exec and its numbered forms in
+///   libpqxx 6. After a COMMIT there, the mark comes late and the log warns you. A retry can then repeat the write, so
+///   call Context::mark_effect first.
 /// - A write outside of a Work marks the key even if it goes to one of the bookkeeping_tables.
 /// - We see only the handler's thread. For another thread, call borrow() in the handler and pass the connection on.
 /// - A mark that is not part of a commit uses one further connection per Database, which is opened with the parameters

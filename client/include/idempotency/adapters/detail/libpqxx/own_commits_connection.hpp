@@ -1,7 +1,7 @@
 // Own commits: watches the connection of a Work whose key has no mark yet.
 //
-// A Work marks in its own commit. But SQL of the handler can end its transaction earlier, and libpqxx shows us only
-// results. We then mark after that statement, which is the earliest that we hear of it.
+// A Work marks in its own commit, or before SQL that commits earlier. But some SQL bypasses the Work, and libpqxx shows
+// us only its result. We then mark after that statement, which is the earliest that we hear of it.
 #pragma once
 
 #include <algorithm>
@@ -75,7 +75,8 @@ private:
         const std::string_view column = name != nullptr ? name : "";
         if (our_replies_ != nullptr) {
             our_replies_->has_savepoint |= tag == "SAVEPOINT";
-            our_replies_->has_mark |= column == "idempotency_mark" && *PQgetvalue(result, 0, 0) == 't';
+            our_replies_->has_mark |=
+                column == "idempotency_mark" && PQntuples(result) > 0 && *PQgetvalue(result, 0, 0) == 't';
             our_replies_->sqlstate = sqlstate;
             return;
         }

@@ -4,8 +4,11 @@
 #include <memory>
 #include <pqxx/pqxx>
 #include <string>
+#include <string_view>
 #include <utility>
+#include <vector>
 
+#include "idempotency/detail/sql_text.hpp"
 #include "own_commits_connection.hpp"
 
 namespace idempotency::libpqxx::detail {
@@ -42,6 +45,19 @@ public:
         }
     }
 
+    /// Marks the key before SQL of the handler that would commit without the mark.
+    /// @throws pqxx::sql_error if the key cannot be marked. Then the SQL must not run.
+    void mark_before(std::string_view sql) const {
+        if (!attempt().needs_mark() || !may_commit(sql)) {
+            return;
+        }
+        try {
+            watched_.marker().mark_first();
+        } catch (const Error& error) {  // a handler expects the exceptions of libpqxx
+            throw pqxx::sql_error(error.what(), std::string(sql), error.sqlstate().c_str());
+        }
+    }
+
     void roll_back() {
         if (watched_.status() == PQTRANS_IDLE) {  // a failed COMMIT has already rolled back
             return;
@@ -53,6 +69,26 @@ public:
 
 private:
     [[nodiscard]] own_commits::Attempt& attempt() const noexcept { return watched_.marker().attempt(); }
+
+    /// Whether the SQL commits the transaction, or has a statement that commits by itself after a ROLLBACK.
+    [[nodiscard]] bool may_commit(std::string_view sql) const {
+        using idempotency::detail::take_keyword;
+        const std::vector<std::string_view> statements = idempotency::detail::statements_in(sql);
+        if (watched_.status() == PQTRANS_INERROR && statements.size() == 1) {  // even COMMIT rolls back then
+            return false;
+        }
+        bool is_open = watched_.status() != PQTRANS_IDLE;
+        for (std::string_view statement : statements) {
+            const auto take = [&statement](std::string_view keyword) { return take_keyword(statement, keyword); };
+            if (take("ROLLBACK") || take("ABORT")) {
+                (void)(take("WORK") || take("TRANSACTION"));
+                is_open &= take("TO");
+            } else if (!is_open || take("COMMIT") || take("END") || (take("PREPARE") && take("TRANSACTION"))) {
+                return true;
+            }
+        }
+        return false;
+    }
 
     /// Whether the error came from the mark. An error before the savepoint comes from a deferred constraint of the
     /// handler, and a failed COMMIT leaves no transaction.

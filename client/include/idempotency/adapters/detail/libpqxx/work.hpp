@@ -1,6 +1,7 @@
 // The transaction that takes the place of pqxx::work. Included by libpqxx.hpp.
 #pragma once
 
+#include <concepts>
 #include <memory>
 #include <optional>
 #include <pqxx/pqxx>
@@ -62,6 +63,53 @@ public:
     ~Work() noexcept override { End(); }
 #endif
 
+    // libpqxx has no hook before a statement, except for do_exec in version 6. So these functions hide those of the
+    // base class that can send a COMMIT, and look at the SQL first.
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
+#define IDEMPOTENCY_MARK_BEFORE(function)                                            \
+    template <typename... Arguments>                                                 \
+    auto function(Arguments&&... arguments) {                                        \
+        mark_before(arguments...);                                                   \
+        return pqxx::dbtransaction::function(std::forward<Arguments>(arguments)...); \
+    }
+    IDEMPOTENCY_MARK_BEFORE(exec_params)
+    IDEMPOTENCY_MARK_BEFORE(exec_params0)
+    IDEMPOTENCY_MARK_BEFORE(exec_params_n)
+#if PQXX_VERSION_MAJOR >= 7
+    IDEMPOTENCY_MARK_BEFORE(exec0)
+    IDEMPOTENCY_MARK_BEFORE(exec1)
+    IDEMPOTENCY_MARK_BEFORE(exec_n)
+#endif
+#if PQXX_VERSION_MAJOR == 7
+    IDEMPOTENCY_MARK_BEFORE(exec)
+#endif
+#undef IDEMPOTENCY_MARK_BEFORE
+
+#if PQXX_VERSION_MAJOR == 7 && PQXX_VERSION_MINOR >= 10
+    /// Takes parameters in braces, which the function above cannot forward.
+    pqxx::result exec(const auto& sql, const pqxx::params& values) {
+        mark_before(sql);
+        return pqxx::dbtransaction::exec(sql, values);
+    }
+#elif PQXX_VERSION_MAJOR >= 8
+    // Each overload stands for itself, so that an exception names the caller's line.
+    using pqxx::dbtransaction::exec;
+    pqxx::result exec(std::string_view sql, pqxx::sl location = pqxx::sl::current()) {
+        mark_before(sql);
+        return pqxx::dbtransaction::exec(sql, location);
+    }
+    pqxx::result exec(std::string_view sql, const pqxx::params& values, pqxx::sl location = pqxx::sl::current()) {
+        mark_before(sql);
+        return pqxx::dbtransaction::exec(sql, values, location);
+    }
+    pqxx::result exec(std::string_view sql, std::string_view description, pqxx::sl location = pqxx::sl::current()) {
+        mark_before(sql);
+        return pqxx::dbtransaction::exec(sql, description, location);
+    }
+#endif
+#pragma GCC diagnostic pop
+
 private:
     friend class detail::Watch<Work>;
 
@@ -78,6 +126,10 @@ private:
 
 #if PQXX_VERSION_MAJOR < 7
     void do_begin() override { open(); }
+    pqxx::result do_exec(const char sql[]) override {
+        mark_before(sql);
+        return pqxx::dbtransaction::do_exec(sql);
+    }
 #endif
 #if PQXX_VERSION_MAJOR < 8
     void do_commit() override { commit_work(); }
@@ -86,6 +138,18 @@ private:
     void do_commit(pqxx::sl) override { commit_work(); }
     void do_abort(pqxx::sl) override { roll_back_work(); }
 #endif
+
+    /// Takes the arguments of a function such as exec_n, whose SQL is the first text among them.
+    template <typename First, typename... Rest>
+    void mark_before(const First& first, const Rest&... rest) const {
+        if constexpr (std::convertible_to<const First&, std::string_view>) {
+            if (marking_) {
+                marking_->mark_before(first);
+            }
+        } else if constexpr (sizeof...(rest) > 0) {
+            mark_before(rest...);
+        }
+    }
 
     void open() {
         detail::Scope* const scope = detail::find_scope();
