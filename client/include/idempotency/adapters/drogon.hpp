@@ -22,6 +22,8 @@
 // - We read no SQLSTATEs, because Drogon drops them before 1.9.14, so we cannot tell that an error is temporary. With
 //   own commits, a lock on the key table that outlasts statement_timeout or lock_timeout therefore loses the stored
 //   response, or leaves an open case.
+// - The mark is part of your SERIALIZABLE transaction, and can conflict with the marks of parallel requests, above all
+//   those of the same user. Such a serialization failure commits nothing, so the retry runs.
 // - A transaction that writes and then turns READ ONLY is marked before its commit, so the mark stays if that fails.
 //
 // WHAT ONE TRANSACTION REFUSES
