@@ -119,13 +119,13 @@ public:
     ///
     /// With own commits, hooks run if the status is below 400. If the database is gone by then, they run only if the
     /// key has a mark. Without a key, a hook outside of a Work runs if the status is below 400.
-    void on_commit(std::function<void()> call);
+    void on_commit(std::function<void()> call);  // NOLINT(*-shadowing-base-method): it adds to that function
 
     /// Runs `run` once for this key, and commits the function's writes together with the JSON that it returns. A retry
     /// gets that JSON without running the function. The operation needs Operation::in_steps, and the handler can then
     /// open a Work only inside a step.
     /// @throws what the function throws, and Error for an error of the database
-    std::string step(std::string_view name, const Step& run) const;
+    std::string step(std::string_view name, const Step& run) const;  // NOLINT(modernize-use-nodiscard): can be empty
 
 private:
     friend class Database;
@@ -272,13 +272,14 @@ private:
     static Operation with_key(Operation operation, std::string_view method);
 
     /// Works like respond(), but throws the exception of a keyed handler to the HTTP server instead of returning a 500.
-    http::Response respond_or_throw(const Operation& operation, const std::variant<Actor, Problem>& sender,
-                                    const http::Request& request, const Handler& handler) const;
+    [[nodiscard]] http::Response respond_or_throw(const Operation& operation,
+                                                  const std::variant<Actor, Problem>& sender,
+                                                  const http::Request& request, const Handler& handler) const;
 
     /// Leaves the request alone if the operation is not keyed.
     /// @throws the exception of a handler without a key
-    http::Response respond(Operation operation, const std::variant<Actor, Problem>& sender,
-                           const http::Request& request, const Handler& handler) const;
+    [[nodiscard]] http::Response respond(Operation operation, const std::variant<Actor, Problem>& sender,
+                                         const http::Request& request, const Handler& handler) const;
 
     detail::Borrow borrow_;
     std::shared_ptr<State> state_;

@@ -23,7 +23,7 @@ public:
         : sender_(std::move(sender)), options_(std::move(options)), service_(for_our_drivers(options_.service)) {}
 
     void operator()(const drogon::HttpRequestPtr& request, drogon::AdviceCallback&& send,
-                    drogon::AdviceChainCallback&& pass) const {
+                    const drogon::AdviceChainCallback& pass) const {
         if (const auto attribute = Attribute::of(*request)) {
             attribute->has_passed_filters = true;
             return pass();
@@ -62,7 +62,7 @@ private:
         return options;
     }
 
-    std::optional<Keyed> inspect(const drogon::HttpRequestPtr& request) const {
+    [[nodiscard]] std::optional<Keyed> inspect(const drogon::HttpRequestPtr& request) const {
         const drogon::HttpMethod method = request->method();
         if (method == drogon::Get || method == drogon::Head || method == drogon::Options) {
             return std::nullopt;
@@ -76,7 +76,7 @@ private:
         return keyed;
     }
 
-    Operation operation_of(const drogon::HttpRequestPtr& request) const {
+    [[nodiscard]] Operation operation_of(const drogon::HttpRequestPtr& request) const {
         Operation operation{.action = request->methodString() + (' ' + std::string(request->matchedPathPattern())),
                             .keyed = true,
                             .key_required = false,

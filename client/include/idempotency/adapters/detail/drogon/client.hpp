@@ -45,7 +45,7 @@ public:
         return transaction;
     }
 
-    bool hasAvailableConnections() const noexcept override { return true; }
+    [[nodiscard]] bool hasAvailableConnections() const noexcept override { return true; }
     void setTimeout(double) override { LOG_WARN << "idempotency: setTimeout has no effect in a keyed request"; }
     void closeAll() override {}
 #if IDEMPOTENCY_DROGON_VERSION >= 10914
@@ -64,6 +64,7 @@ protected:
     }
 
 private:
+    // NOLINTBEGIN(*-rvalue-reference-param-not-moved): Drogon chooses the types
     void execSql(const char* sql, std::size_t size, std::size_t count, std::vector<const char*>&& values,
                  std::vector<int>&& sizes, std::vector<int>&& formats, orm::ResultCallback&& on_rows,
                  std::function<void(const std::exception_ptr&)>&& on_error) final {
@@ -79,6 +80,7 @@ private:
         }
         run(std::move(statement));
     }
+    // NOLINTEND(*-rvalue-reference-param-not-moved)
 };
 
 #if IDEMPOTENCY_DROGON_VERSION >= 10913

@@ -44,6 +44,7 @@ private:
         return std::max(0.0, std::chrono::duration<double>(time - protocol::Clock::now()).count());
     }
 
+    // NOLINTNEXTLINE(misc-no-recursion): after failures, the exchange ends with a response
     void go(const Transition& transition) {
         ++turn_;
         if (const auto time = link_ ? link_->error_time() : std::nullopt) {

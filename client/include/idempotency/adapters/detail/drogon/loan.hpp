@@ -59,7 +59,10 @@ public:
     /// @param has_entered the result of Run::enter. If it is false, the transaction refuses every statement.
     InnerTransaction(std::shared_ptr<Loan> loan, bool has_entered)
         : TransactionFacade(*loan->pool()), loan_(std::move(loan)), is_rolled_back_(!has_entered) {}
+    InnerTransaction(const InnerTransaction&) = delete;
+    InnerTransaction& operator=(const InnerTransaction&) = delete;
 
+    // NOLINTNEXTLINE(bugprone-exception-escape): shared_from_this() cannot fail, because loan_ owns the Loan
     ~InnerTransaction() override {
         if (is_rolled_back_) {
             return;

@@ -67,6 +67,7 @@ private:
         loop_.queueInLoop([self = shared_from_this(), next = std::move(transition)] { self->go(next); });
     }
 
+    // NOLINTNEXTLINE(misc-no-recursion): after failures, the exchange ends with a response
     void go(const Transition& transition) {
         try {
             std::visit([this](auto next) { perform(std::move(next)); }, transition());

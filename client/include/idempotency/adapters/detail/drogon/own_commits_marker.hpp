@@ -111,7 +111,8 @@ public:
         };
         std::unique_lock lock(mutex_);
         if (std::exchange(is_busy_, true)) {
-            return waiting_.push_back(std::bind_front(std::move(mark), end));
+            waiting_.emplace_back(std::bind_front(std::move(mark), end));
+            return;
         }
         lock.unlock();
         mark(end);

@@ -77,6 +77,8 @@ public:
     /// Call the constructor in the event loop of the transaction's connection.
     WatchedTransaction(TransactionPtr real, Marker marker, Watch::Leave leave)
         : TransactionFacade(*real), real_(std::move(real)), marker_(std::move(marker)), leave_(std::move(leave)) {}
+    WatchedTransaction(const WatchedTransaction&) = delete;
+    WatchedTransaction& operator=(const WatchedTransaction&) = delete;
 
     ~WatchedTransaction() override {
         if (is_rolled_back_) {
@@ -185,7 +187,9 @@ public:
     explicit WatchedClient(std::shared_ptr<Watch> watch) : ClientFacade(*watch->pool()), watch_(std::move(watch)) {}
 
     void setTimeout(double seconds) override { watch_->pool()->setTimeout(seconds); }
-    bool hasAvailableConnections() const noexcept override { return watch_->pool()->hasAvailableConnections(); }
+    [[nodiscard]] bool hasAvailableConnections() const noexcept override {
+        return watch_->pool()->hasAvailableConnections();
+    }
 
 private:
     void begin(const TakeTransaction& then) override {

@@ -37,9 +37,10 @@ private:
 inline void DrogonMiddleware::invoke(const drogon::HttpRequestPtr& request, drogon::MiddlewareNextCallback&& next,
                                      drogon::MiddlewareCallback&& send) {
     // `rest` owns the request, so the request gets only a weak pointer to it, and the callback keeps it alive.
-    const auto rest = std::make_shared<on_drogon::RestOfRoute>(next);
+    const auto rest = std::make_shared<on_drogon::RestOfRoute>(std::move(next));
     request->attributes()->insert(on_drogon::name_of_rest(*request), std::weak_ptr(rest));
-    next([rest, own = std::move(send)](const drogon::HttpResponsePtr& response) { own(response); });
+    on_drogon::RestOfRoute{*rest}(
+        [rest, own = std::move(send)](const drogon::HttpResponsePtr& response) { own(response); });
 }
 #endif
 
@@ -58,7 +59,7 @@ inline void protect(DrogonSender sender, DrogonOptions options) {
 
 inline drogon::orm::DbClientPtr db(const drogon::HttpRequestPtr& request, drogon::orm::DbClientPtr client) {
     const auto run = on_drogon::run_of(request);
-    return run && run->pool() == client ? run->client() : client;
+    return run && run->pool() == client ? run->client() : std::move(client);
 }
 
 inline void on_commit(const drogon::HttpRequestPtr& request, std::function<void()> call) {

@@ -40,9 +40,11 @@ public:
         run_.swap(run);
     }
 
+    // NOLINTBEGIN(*-non-private-member-variables-in-classes): plain notes about the request, which need no mutex
     std::atomic<bool> has_passed_filters = false;
     /// The JSON body that we passed to Drogon. Only the code that sends the response uses it.
     std::string json_of_response;
+    // NOLINTEND(*-non-private-member-variables-in-classes)
 
 private:
     mutable std::mutex mutex_;

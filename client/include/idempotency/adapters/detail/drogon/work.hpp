@@ -148,7 +148,7 @@ private:
                 "a setting would outlast the transaction that has made it. Run all statements in that transaction.");
         }
         link_->run({restore_settings});
-        owners_without_role_.push_back(*std::exchange(owner_of_setting_, std::nullopt));
+        owners_without_role_.push_back(std::exchange(owner_of_setting_, std::nullopt).value());
         owner_of_first_setting_.reset();
     }
 

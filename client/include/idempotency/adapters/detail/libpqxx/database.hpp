@@ -36,7 +36,7 @@ inline void Context::on_commit(std::function<void()> call) {
         BasicContext::on_commit(std::move(call));
         return;
     }
-    const auto fate = *std::find_if(scope->fates.rbegin(), scope->fates.rend(), std::mem_fn(&detail::Fate::is_open));
+    const auto fate = *std::ranges::find_if(scope->fates.rbegin(), scope->fates.rend(), &detail::Fate::is_open);
     BasicContext::on_commit([fate, hook = fate->add_hook(), call = std::move(call)] {
         if (fate->keeps(hook)) {
             call();

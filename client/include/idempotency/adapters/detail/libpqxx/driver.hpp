@@ -61,14 +61,14 @@ private:
         }
         const auto fate = std::make_shared<detail::Fate>();
         const bool is_between_steps = exchange_.is_keyed() && !handle.in_transaction;
-        detail::Scope scope{database_.state_.get(), &*context_, session_, is_between_steps, {fate}};
+        detail::Scope scope{database_.state_.get(), &context(), session_, is_between_steps, {fate}};
         const detail::InScope inside(&scope);
         if (!exchange_.is_keyed()) {
             http::Response response = run_without_key();
             fate->end(response.status < 400);
             // A Work can have committed before an error, so run all hooks. Each hook checks whether its own transaction
             // has committed.
-            return exchange_.handled(std::move(response), *context_, {.has_inner_commit = true});
+            return exchange_.handled(std::move(response), context(), {.has_inner_commit = true});
         }
         http::Response response = session_ ? run_in_session() : code_();
         fate->end(true);  // the exchange runs the hooks only if it commits
@@ -77,8 +77,11 @@ private:
         if (session_ && seen.failure.empty() && response.status < 400) {  // otherwise the rollback ends the settings
             session_->end_settings();
         }
-        return exchange_.handled(std::move(response), *context_, std::move(seen));
+        return exchange_.handled(std::move(response), context(), std::move(seen));
     }
+
+    /// @throws std::bad_optional_access before the handler runs
+    [[nodiscard]] Context& context() { return context_.value(); }
 
     /// Runs the handler, and keeps its exception so that run() can throw it after the hooks.
     http::Response run_without_key() {
@@ -100,7 +103,7 @@ private:
     }
 
     std::string step(std::string_view name, const Context::Step& code) {
-        protocol::Exchange step = exchange_.step(name, *context_);
+        protocol::Exchange step = exchange_.step(name, context());
         const auto as_handler = [&code] { return http::Response{200, {}, code()}; };
         return step.result(Driver(database_, step, context_, as_handler, true).run(step.start(step.actor())));
     }

@@ -64,7 +64,7 @@ public:
         }
         try {
             send("ROLLBACK");
-        } catch (const pqxx::failure&) {}  // the server rolls back when it loses a connection
+        } catch (const pqxx::failure&) {}  // NOLINT(bugprone-empty-catch): a lost connection rolls back too
     }
 
 private:

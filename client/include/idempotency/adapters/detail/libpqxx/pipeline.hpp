@@ -91,6 +91,7 @@ private:
                 **known = Prepared();
             }
         } else if (id == PGEVT_CONNDESTROY) {
+            // NOLINTNEXTLINE(cppcoreguidelines-owning-memory): libpq keeps only a plain pointer for us
             delete known_of(static_cast<PGEventConnDestroy*>(event)->conn);
         }
         return 1;

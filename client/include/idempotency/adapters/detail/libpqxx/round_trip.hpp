@@ -76,7 +76,10 @@ public:
     /// @throws Error after the timeout
     [[nodiscard]] Result last_result(bool was_sent) const {
         Result last(nullptr, PQclear);
-        while (was_sent && !(last && PQresultStatus(last.get()) == PGRES_FATAL_ERROR && is_lost(connection_))) {
+        const auto has_lost_connection = [&] {
+            return last && PQresultStatus(last.get()) == PGRES_FATAL_ERROR && is_lost(connection_);
+        };
+        while (was_sent && !has_lost_connection()) {
             Result next = next_result();
             if (!next) {
                 break;

@@ -32,6 +32,8 @@ public:
         prepared_ = Prepared::of(watch_->raw());
         allow_reconnecting(*loan_, false);
     }
+    Session(const Session&) = delete;
+    Session& operator=(const Session&) = delete;
     ~Session() { allow_reconnecting(*loan_, true); }
 
     [[nodiscard]] const std::shared_ptr<pqxx::connection>& loan() const noexcept { return loan_; }
@@ -45,9 +47,9 @@ public:
 
     /// BEGIN travels with the first query.
     void begin() {
-        require_idle(watch_->raw());
+        require_idle(watch().raw());
         prepared_->begin_request();
-        checks_.find_once(watch_->raw());
+        checks_.find_once(watch().raw());
     }
 
     void command(protocol::Command command) {
@@ -57,7 +59,7 @@ public:
     }
 
     protocol::Values query(protocol::Query query) {
-        Pipeline pipeline(watch_->raw(), *prepared_, query.commits ? commit_timeout_ : timeout_);
+        Pipeline pipeline(watch().raw(), *prepared_, query.commits ? commit_timeout_ : timeout_);
         if (!std::exchange(has_begun_, true)) {
             pipeline.add({"BEGIN"});
         }
@@ -69,26 +71,30 @@ public:
         }
         const auto run = [&] { return sent_ahead_.empty() ? pipeline.run("08006") : prepare_handler_behind(pipeline); };
         // After the claim, it is the handler that has made the transaction read-only.
-        return first_row((start_ ? run() : discarding_if_read_only(watch_->raw(), run)).at(own));
+        return first_row((start_ ? run() : discarding_if_read_only(watch().raw(), run)).at(own));
     }
 
     void commit() {
-        Pipeline pipeline(watch_->raw(), *prepared_, commit_timeout_);
+        Pipeline pipeline(watch().raw(), *prepared_, commit_timeout_);
         commit_behind(pipeline);
     }
 
     /// Rolls back what is open. From then on the connection is an ordinary one.
     void end() noexcept {
         is_in_handler_ = false;
+        if (!watch_) {
+            return;
+        }
+        PGconn* const raw = watch_->raw();
         if (has_work_ || may_keep_lock_) {
             watch_->cut();
         }
-        if (has_begun_ && (is_refused() || PQtransactionStatus(watch_->raw()) != PQTRANS_IDLE)) {
+        if (has_begun_ && (is_refused() || PQtransactionStatus(raw) != PQTRANS_IDLE)) {
             // After a cut, this shows the pool that the connection is closed.
             try {
-                execute_text(watch_->raw(), "ROLLBACK", timeout_);
+                execute_text(raw, "ROLLBACK", timeout_);
             } catch (const std::exception&) {
-                discard(watch_->raw());
+                discard(raw);
             }
         }
         watch_.reset();
@@ -98,7 +104,7 @@ public:
 
     /// @throws Error, and ProgramError if deferred constraints cannot be checked
     void enter_handler() {
-        checks_.begin(watch_->raw(), start_.value().needs_checks);
+        checks_.begin(watch().raw(), start().needs_checks);
         is_in_handler_ = true;
     }
 
@@ -110,8 +116,8 @@ public:
                 "a libpqxx::Work was still open when its handler returned. End it first, or set atomic = false.");
         }
         throw_refusal();
-        finish_copy(watch_->raw());
-        if (watch_->is_lost()) {
+        finish_copy(watch().raw());
+        if (watch().is_lost()) {
             seen_.has_statement = true;
             seen_.failure = "08006";
         } else if (has_failed()) {
@@ -129,19 +135,19 @@ public:
         }
         const char* const sql =
             "SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('statement_timeout', $1, true)";
-        if (query({sql, {start_->statement_timeout}}).at(0) == start_->role) {
+        if (query({sql, {start().statement_timeout}}).at(0) == start().role) {
             return;
         }
         if (const std::string check = check_statement(); !check.empty()) {
             try {
                 // Deferred triggers run with the role of the handler, and have as much time as in a commit.
-                execute(watch_->raw(), {check}, commit_timeout_);
+                execute(watch().raw(), {check}, commit_timeout_);
             } catch (const Error& error) {
                 checks_.see_error(error.sqlstate());
                 throw;
             }
         }
-        query({"SELECT pg_catalog.set_config('role', $1, true)", {start_->role}});
+        query({"SELECT pg_catalog.set_config('role', $1, true)", {start().role}});
     }
 
     /// Rethrows a handler's exception as the protocol needs it, with the SQLSTATE that libpqxx may have dropped.
@@ -149,7 +155,7 @@ public:
         is_in_handler_ = false;
         throw_refusal();
         const std::optional<std::string> message = database_message_in(exception);
-        if (message && watch_->is_lost()) {
+        if (message && watch().is_lost()) {
             throw Error("08006", *message);
         }
         if (message && has_wrong_parameters_ && last_error() == "08P01") {
@@ -196,7 +202,7 @@ public:
         if (std::exchange(seen_.has_statement, true)) {
             return std::nullopt;
         }
-        return std::move(start_->local_settings);
+        return std::move(start().local_settings);
     }
 
     /// The statement that checks the deferred constraints of a Work, with its semicolon. It can be empty.
@@ -246,6 +252,11 @@ private:
         protocol::Values local_settings;
     };
 
+    /// @throws std::bad_optional_access after end()
+    [[nodiscard]] const Watch<Session>& watch() const { return watch_.value(); }
+    /// @throws std::bad_optional_access before the key is claimed
+    [[nodiscard]] Start& start() { return start_.value(); }
+
     /// Runs the pipeline together with the statements that have to come before a handler.
     std::vector<Result> prepare_handler_behind(Pipeline& pipeline) {
         pipeline.add({sent_ahead_});
@@ -257,7 +268,7 @@ private:
         try {
             std::vector<Result> results = pipeline.run("08006");
             const protocol::Values row = first_row(results.back());
-            prepared_->see_process(watch_->raw(), row.at(0).value());
+            prepared_->see_process(watch().raw(), row.at(0).value());
             start_ = Start{.needs_checks = row.at(1) == "true",
                            .role = row.at(2).value(),
                            .statement_timeout = row.at(3).value(),
@@ -286,6 +297,7 @@ private:
     }
 
     /// The message of a database exception, which can also be nested in another exception.
+    // NOLINTNEXTLINE(misc-no-recursion): no deeper than the handler has nested its exceptions
     static std::optional<std::string> database_message_in(const std::exception_ptr& exception) {
         try {
             std::rethrow_exception(exception);
@@ -316,14 +328,14 @@ private:
         const bool may_have_ended = tag == "ROLLBACK" || !sqlstate.empty();
         const bool is_control =
             tag == "BEGIN" || tag == "START TRANSACTION" || tag == "COMMIT" || tag == "PREPARE TRANSACTION";
-        if (is_control || (may_have_ended && watch_->await_status() == PQTRANS_IDLE)) {
+        if (is_control || (may_have_ended && watch().await_status() == PQTRANS_IDLE)) {
             note_refusal(
                 "a handler has begun or ended a transaction on the connection of its request. Use libpqxx::Work in"
                 " place of pqxx::work, and of BEGIN, COMMIT and ROLLBACK. If a plugin does use Work, link the program"
                 " with -rdynamic. If the handler needs its own commits, set atomic = false.");
-            watch_->cut();  // or the handler's next statement would commit
+            watch().cut();  // or the handler's next statement would commit
         } else if (Prepared::is_about_name(sqlstate, PQresultErrorMessage(result))) {
-            watch_->cut();  // a function has dropped our statements, so the retry needs another connection
+            watch().cut();  // a function has dropped our statements, so the retry needs another connection
         } else if (!sqlstate.empty()) {
             see_error(sqlstate);
             has_wrong_parameters_ |=

@@ -41,6 +41,8 @@ private:
 class Work final : private detail::WorkLoan, public pqxx::dbtransaction {
 public:
     inline explicit Work(const Database& database);
+    Work(const Work&) = delete;
+    Work& operator=(const Work&) = delete;
 #if PQXX_VERSION_MAJOR >= 8
     explicit Work(pqxx::connection& connection, pqxx::sl location = pqxx::sl::current())
         : Work(connection, "", location) {}
@@ -208,7 +210,7 @@ private:
             } else if (marking_) {
                 marking_->commit();
             } else {
-                plain_->commit();
+                plain_.value().commit();
             }
         } catch (...) {
             roll_back_work();
