@@ -54,8 +54,8 @@ def stream_has_no_chunks_in_http_1_0(t: Trial) -> None:
     host, port = t.address.split(":")
     with socket.create_connection((host, int(port)), timeout=30) as client:
         client.sendall(request.encode())
-        response = client.makefile("rb").read()
-    expect(response.partition(b"\r\n\r\n")[2], b"receipt", "body")
+        head, _, body = client.makefile("rb").read().partition(b"\r\n\r\n")
+    expect((b"chunked" in head, body), (False, b"receipt"), "chunks, body")
 
 
 @test
