@@ -1,7 +1,8 @@
 """What is special about own commits on Drogon. The conformance program has the rest."""
 
+import contextlib
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Literal
 
 from client import Response
@@ -154,17 +155,28 @@ def bookkeeping_does_not_mark_under_a_role_or_an_isolation_level(t: Trial) -> No
         expect_fresh(t.post(route=OWN))
 
 
-def mark_that_returns_no_row_does_not_end_the_service(t: Trial) -> None:
-    t.execute("ALTER FUNCTION idempotency_mark RENAME TO real_mark")
-    t.execute(
-        "CREATE FUNCTION idempotency_mark(uuid, uuid, uuid, boolean) RETURNS SETOF boolean"
-        " LANGUAGE sql AS 'SELECT true WHERE false'"
+@contextlib.contextmanager
+def returning_no_row(t: Trial, function: str) -> Iterator[None]:
+    """Replaces one of our SQL functions with one that does nothing."""
+    definition = t.value(
+        """SELECT format('CREATE FUNCTION %%s(%%s) RETURNS SETOF %%s LANGUAGE sql AS %%L',
+             proname, pg_get_function_arguments(oid), pg_get_function_result(oid),
+             'SELECT * FROM replaced(NULL' || repeat(', NULL', pronargs - 1) || ') WHERE false')
+           FROM pg_proc WHERE proname = %s""",
+        function,
     )
+    t.execute(f"ALTER FUNCTION {function} RENAME TO replaced; {definition}")
     try:
-        first = t.post(script(write()), OWN)
+        yield
     finally:
-        t.execute("DROP FUNCTION idempotency_mark")
-        t.execute("ALTER FUNCTION real_mark RENAME TO idempotency_mark")
+        t.execute(f"DROP FUNCTION {function}")
+        t.execute(f"ALTER FUNCTION replaced RENAME TO {function}")
+
+
+@test
+def mark_that_returns_no_row_does_not_end_the_service(t: Trial) -> None:
+    with returning_no_row(t, "idempotency_mark"):
+        first = t.post(script(write()), OWN)
     expect_replay(t.post(route=OWN), first)
 
 

@@ -120,7 +120,6 @@ def handlers(options: argparse.Namespace) -> Iterator[Test]:
         (behaviour.blocking_handler_gets_the_only_connection, 20_000),
         (behaviour.blocking_handler_does_not_wait_for_each_request_with_a_key, 30_000),
         (behaviour.requests_with_keys_do_not_overtake_a_statement, 30_000),
-        (own_commits.mark_that_returns_no_row_does_not_end_the_service, 30_000),
         (own_commits.commit_runs_under_the_role_of_the_handler, 30_000),
     ):
         command = [options.service, DATABASE, 1, deadline]

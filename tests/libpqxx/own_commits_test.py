@@ -361,17 +361,27 @@ def test_commit_as_sql_through_a_base_class_marks_first_or_is_reported(t: Trial,
         assert "call mark_effect() first" in log.read_text()
 
 
-def test_mark_that_returns_no_row_does_not_end_the_service(t: Trial) -> None:
-    t.execute("ALTER FUNCTION idempotency_mark RENAME TO real_mark")
-    t.execute(
-        "CREATE FUNCTION idempotency_mark(uuid, uuid, uuid) RETURNS SETOF boolean"
-        " LANGUAGE sql AS 'SELECT true WHERE false'"
+@contextlib.contextmanager
+def returning_no_row(t: Trial, function: str) -> Iterator[None]:
+    """Replaces one of our SQL functions with one that does nothing."""
+    definition = t.value(
+        """SELECT format('CREATE FUNCTION %%s(%%s) RETURNS SETOF %%s LANGUAGE sql AS %%L',
+             proname, pg_get_function_arguments(oid), pg_get_function_result(oid),
+             'SELECT * FROM replaced(NULL' || repeat(', NULL', pronargs - 1) || ') WHERE false')
+           FROM pg_proc WHERE proname = %s""",
+        function,
     )
+    t.execute(f"ALTER FUNCTION {function} RENAME TO replaced; {definition}")
     try:
-        first = post(t)
+        yield
     finally:
-        t.execute("DROP FUNCTION idempotency_mark")
-        t.execute("ALTER FUNCTION real_mark RENAME TO idempotency_mark")
+        t.execute(f"DROP FUNCTION {function}")
+        t.execute(f"ALTER FUNCTION replaced RENAME TO {function}")
+
+
+def test_mark_that_returns_no_row_does_not_end_the_service(t: Trial) -> None:
+    with returning_no_row(t, "idempotency_mark"):
+        first = post(t)
     expect_replay(post(t), first)
 
 

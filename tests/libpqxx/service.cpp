@@ -74,13 +74,13 @@ void send_through(const std::string& function, Work& work, const std::string& sq
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
     const std::map<std::string, std::function<void()>> calls {
-        {"exec", [&] { work.exec(sql); }},
-                {"exec0", [&] { work.exec0(sql); }}, {"exec1", [&] { work.exec1(sql + "; SELECT 1"); }},
-            {"exec_n", [&] { work.exec_n(0, sql); }}, {"exec_params", [&] { work.exec_params(sql); }},
-            {"exec_params0", [&] { work.exec_params0(sql); }}, {"exec_params_n", [&] { work.exec_params_n(0, sql); }},
+        {"exec", [&] { work.exec(sql); }}, {"exec0", [&] { work.exec0(sql); }},
+            {"exec1", [&] { work.exec1(sql + "; SELECT 1"); }}, {"exec_n", [&] { work.exec_n(0, sql); }},
+            {"exec_params", [&] { work.exec_params(sql); }}, {"exec_params0", [&] { work.exec_params0(sql); }},
+            {"exec_params_n", [&] { work.exec_params_n(0, sql); }},
 #if PQXX_VERSION_MAJOR >= 7
             {"exec with a description", [&] { work.exec(sql.c_str(), std::string_view("checkout")); }},
-        {"exec with a view", [&] { work.exec(std::string_view(sql)); }},
+            {"exec with a view", [&] { work.exec(std::string_view(sql)); }},
             {"exec with parameters", [&] { work.exec(sql, pqxx::params{}); }},
             {"exec with braces", [&] {
                  work.exec(sql + " $1::integer + $2", {1, 2});
