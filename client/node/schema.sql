@@ -28,7 +28,11 @@ BEGIN
 
   SELECT quote_ident(nspname), kind INTO home, installed
   FROM (
-    SELECT 1, 'extension', extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'
+    -- A hardened database hides pg_extension, so we ask which schema the extension depends on.
+    SELECT 1, 'extension', refobjid
+    FROM pg_depend
+    WHERE classid = 'pg_extension'::regclass AND refclassid = 'pg_namespace'::regclass
+    AND (pg_identify_object(classid, objid, 0)).identity = 'pg_idempotency'
     UNION ALL
     -- We recognize the SQL-only installation by one of its functions together with one of its
     -- types, because an application will hardly use both names. We accept either of two functions
@@ -306,7 +310,7 @@ DECLARE
   owner regrole := (SELECT relowner FROM pg_class WHERE oid = settings);
   keys_owner regrole := (
     SELECT relowner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'));
-  has_extension boolean := EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency');
+  has_extension boolean := false;
   installed text := current_setting('idempotency_migrate.installed', true);
   is_leftover boolean;
   setting record;
@@ -399,7 +403,7 @@ AS $$
 DECLARE
   keys regclass := home || '.idempotency_keys';
   owner regrole := (SELECT relowner FROM pg_class WHERE oid = keys);
-  has_extension boolean := EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency');
+  has_extension boolean := false;
   case_ttl text;
   takeover_after interval;
   keep_cases text;
@@ -522,10 +526,10 @@ LANGUAGE sql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
   SELECT p.oid, proname, proowner, prosecdef
-  FROM pg_extension AS e
-  JOIN pg_depend AS d ON (d.refclassid, d.refobjid, d.deptype) = (e.tableoid, e.oid, 'e')
-  JOIN pg_proc AS p ON (p.tableoid, p.oid) = (d.classid, d.objid)
-  WHERE e.extname = 'pg_idempotency'
+  FROM pg_proc AS p
+  JOIN pg_depend ON (classid, objid, deptype) = (p.tableoid, p.oid, 'e')
+  WHERE pronamespace = home
+  AND (pg_identify_object(refclassid, refobjid, 0)).identity = 'pg_idempotency'
   UNION
   -- The SQL-only installation lists its routines in the source of idempotency_objects. The owner
   -- of the schema could forge that list, so it counts only for routines whose owner has no more
@@ -635,9 +639,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   owner regrole := (
     SELECT relowner FROM pg_class WHERE oid = to_regclass(home || '.idempotency_keys'));
   list_missing text := format('SELECT %s.idempotency_install_missing($1, $2, $3)', home);
@@ -662,7 +664,7 @@ BEGIN
     RAISE insufficient_privilege USING MESSAGE = 'you may not give access to the keys',
       DETAIL = format('Their table belongs to the role %s.', owner),
       HINT = 'Run this as the role that has installed pg_idempotency, or as a superuser.';
-  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+  ELSIF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
     SET LOCAL citus.multi_shard_modify_mode = 'sequential'; -- as in idempotency_install
   END IF;
 
@@ -779,7 +781,7 @@ BEGIN
   -- Citus would not pass on later changes of a role that the extension's script has made, and
   -- cannot try the login of a role that is not committed. So there, the role comes first.
   IF to_regrole('idempotency_owner') IS NULL
-    AND NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+    AND to_regclass('pg_catalog.pg_dist_partition') IS NULL
   THEN
     CREATE ROLE idempotency_owner;
   END IF;
@@ -818,7 +820,7 @@ BEGIN
     RAISE duplicate_object USING MESSAGE = 'the role idempotency_owner has another purpose',
       DETAIL = format('It would own the stored responses, but it has %s.', faults),
       HINT = 'Take those away. If the role is your own, rename it.';
-  ELSIF NOT EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+  ELSIF to_regclass('pg_catalog.pg_dist_partition') IS NULL THEN
     RETURN;
   ELSIF (SELECT rolcanlogin FROM pg_roles WHERE oid = owner) IS NOT TRUE THEN
     RAISE object_not_in_prerequisite_state USING
@@ -928,7 +930,7 @@ BEGIN
     WHERE NOT has_function_privilege($2, routine, 'EXECUTE') AND pg_has_role(owner, 'USAGE')
     $query$, home)
     USING home, keys.relowner,
-      keys.relkind = 'p' OR EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+      keys.relkind = 'p' OR to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL
   LOOP
     EXECUTE format('GRANT %s TO %s', missing, keys.relowner::regrole);
   END LOOP;
@@ -1338,7 +1340,7 @@ BEGIN
         USING DETAIL = format('%s is not distributed. If a handler writes to a distributed table, '
           'a retry can write a second time.', keys),
         HINT = 'Run: '
-          || CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_idempotency') THEN ''
+          || CASE WHEN false THEN ''
             ELSE 'migrations/migrate extension CONNINFO, as a superuser. Then: ' END
           || 'migrations/migrate up CONNINFO migrations/citus. The folder migrations is in the '
           'sources of pg_idempotency, and in /usr/share/idempotency with idempotency-tools.';
@@ -1377,18 +1379,16 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  extension_home regnamespace := (
-    SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency');
-  home regnamespace := coalesce(extension_home, to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
 BEGIN
   PERFORM pg_advisory_xact_lock(7236844159040310118); -- concurrent installations run one at a time
 
-  IF extension_home IS NULL AND to_regclass(home || '.idempotency_keys') IS NULL THEN
+  IF NOT false AND to_regclass(home || '.idempotency_keys') IS NULL THEN
     RAISE SQLSTATE 'IK005' USING
       MESSAGE = 'table idempotency_keys is missing',
       DETAIL = 'A trigger of the SQL-only installation is gone with it.',
       HINT = 'Run migrations/migrate up, or schema.sql again.';
-  ELSIF EXISTS (SELECT FROM pg_extension WHERE extname = 'citus') THEN
+  ELSIF to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL THEN
     -- With a foreign key to a reference table, Citus may use only one connection per worker.
     SET LOCAL citus.multi_shard_modify_mode = 'sequential';
   END IF;
@@ -1722,6 +1722,9 @@ BEGIN
     status := 100;
     IF marks_first THEN
       status := 101;
+      IF current_setting('synchronous_commit') = 'off' THEN
+        SET LOCAL synchronous_commit = local; -- idempotency_set_mark says why
+      END IF;
       -- A marked key stays until it gets a response or is settled, unless its claim has a limit.
       keep_until := CASE WHEN case_ttl IS NULL THEN 'infinity' ELSE keep_until END;
     END IF;
@@ -2118,11 +2121,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   keys regclass := home || '.idempotency_keys';
   silent_since timestamptz;
 BEGIN
@@ -2231,9 +2230,7 @@ LANGUAGE plpgsql VOLATILE CALLED ON NULL INPUT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   earlier_principal text := current_setting('app.principal', true);
   keep_until timestamptz := clock_timestamp() + ttl;
   listed record;
@@ -2291,9 +2288,7 @@ SET enable_nestloop = off -- statistics from before an outage expect hardly any 
 SET jit = off
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   keys regclass := home || '.idempotency_keys';
 BEGIN
   EXECUTE format('SELECT %s.idempotency_warn_of_hidden_keys($1, $2)', home)
@@ -2758,9 +2753,7 @@ SET jit = off
 SET enable_nestloop = off -- a loop would read all keys of a principal for each of its keys
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   keys regclass := home || '.idempotency_keys';
   earlier_principal text := current_setting('app.principal', true);
   rules jsonb; -- the regular expressions of idempotency_search_secrets
@@ -3014,7 +3007,7 @@ BEGIN
     END IF;
   END IF;
 
-  IF claim ? 'is_form'
+  IF claim ? 'is_form' AND NOT response @> '{"final": true}'
     OR response @> '{"temporary": true}'
     OR NOT @extschema@.idempotency_is_final_error(
       status, given, response @> '{"secret": true}', response @> '{"final": true}')
@@ -3033,6 +3026,16 @@ BEGIN
       DETAIL = 'The response is an error and has the member "undone", '
         'but its savepoint has written.',
       HINT = 'Run ROLLBACK TO SAVEPOINT before you close with "undone".';
+  END IF;
+  -- A refusal must not hide a finished step that this attempt has not reached.
+  IF NOT claim ? 'has_steps' THEN
+    RETURN NULL;
+  ELSIF response ->> 'steps' IS NULL THEN
+    RETURN CASE WHEN NOT response @> '{"has_effect": true}' THEN 'send' END;
+  ELSIF @extschema@.idempotency_has_missed_step(
+    '@extschema@.idempotency_keys'::regclass, claim, response)
+  THEN
+    RETURN 'send';
   END IF;
   RETURN NULL;
 END
@@ -3070,7 +3073,8 @@ BEGIN
     AND principal IS NOT NULL
     AND jsonb_typeof(response -> 'status') = 'number'
     AND coalesce(jsonb_typeof(response -> 'headers') = 'object', true)
-    AND response - '{status,headers}'::text[] <@ CASE
+    AND coalesce(jsonb_typeof(response -> 'size') = 'number', true)
+    AND response - '{status,headers,size}'::text[] <@ CASE
       WHEN opened ? 'attempt'
       THEN jsonb '{"marked": true, "single_commit": true, "has_effect": true}'
       ELSE '{"has_effect": true}'
@@ -3166,6 +3170,10 @@ BEGIN
     END IF;
   END IF;
 
+  -- idempotency_end counts the body itself, but a sealed body may be compressed.
+  IF (response -> 'size') > to_jsonb(length(body)) AND NOT coalesce(is_secret, false) THEN
+    ignored := @extschema@.idempotency_check_size((response -> 'size')::integer);
+  END IF;
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
     has_effect IS TRUE OR opened ? 'has_steps' OR response @> '{"has_effect": true}',
@@ -3225,6 +3233,8 @@ BEGIN
     "incomplete": "true or false",
     "marked": "true or false",
     "single_commit": "true or false",
+    "steps": "an array of strings",
+    "size": "a number",
     "cookies": "an array of strings"}'::jsonb);
   IF NOT claim ? 'attempt' THEN
     PERFORM @extschema@.idempotency_refuse_member('response', name, 'left out in one transaction')
@@ -3435,15 +3445,16 @@ COMMENT ON FUNCTION @extschema@.idempotency_succeeds(integer, jsonb) IS
 'Internal: whether a response is a success, which includes a redirect from 301 to 303.';
 
 -- Tells whether an error response is stored. An HTML error page is not, so that a person can
--- correct the form and send it again with the same key. An error with a one-time secret is not
--- stored either. is_declared tells whether the operation lists the status among its final errors.
+-- correct the form and send it again with the same key, unless the operation has declared the
+-- status final. An error with a one-time secret is never stored.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_final_error(
   status integer, given jsonb, is_secret boolean, is_declared boolean)
 RETURNS boolean
 LANGUAGE sql IMMUTABLE
-RETURN (is_declared OR status = ANY (@extschema@.idempotency_final_errors()))
-  AND NOT @extschema@.idempotency_is_page(given)
-  AND is_secret IS NOT TRUE;
+RETURN is_secret IS NOT TRUE
+  AND (is_declared
+    OR status = ANY (@extschema@.idempotency_final_errors())
+      AND NOT @extschema@.idempotency_is_page(given));
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_final_error(integer, jsonb, boolean, boolean) IS
 'Internal: whether a response is an error that is stored.';
@@ -3493,22 +3504,37 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_members_of(json) IS
 'Internal: the members of a body that decide about the response and its headers.';
 
+-- jsonb prints 1e9999 with all its zeros. The argument is json, because an unterminated string
+-- would make the regular expression slow.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_printed_size(body json)
+RETURNS integer
+LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
+AS $$
+BEGIN
+  RETURN (
+    SELECT least(octet_length(body::text) + coalesce(sum(left(token[1], 8)::integer), 0), 2147483647)
+    FROM regexp_matches(body::text, $re$"(?:[^"\\]|\\.)*"|[eE][-+]?0*([1-9][0-9]{2,})$re$, 'g')
+      AS token);
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_printed_size(json) IS
+'Internal: the size of a JSON text once its large exponents are written out.';
+
 -- Returns only the members id, version and code of a large body, or NULL for a small body. We parse
 -- the body as json and not as jsonb, which takes 40 times the text's size in memory. A short body
--- with large exponents counts as large too, because jsonb prints 1e9999 with all its zeros.
+-- with large exponents counts as large too.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_members_if_large(body text)
 RETURNS jsonb
 LANGUAGE plpgsql IMMUTABLE
 AS $$
 DECLARE
   ceiling CONSTANT integer := 2 * 1024 * 1024;
-  size bigint := octet_length(body);
-  -- Parse first, because an unterminated string would make the regular expression below slow.
+  size integer := octet_length(body);
   valid json := body::json;
 BEGIN
   IF size <= ceiling THEN
-    SELECT size + coalesce(sum(left(token[1], 8)::integer), 0) INTO size
-    FROM regexp_matches(body, $re$"(?:[^"\\]|\\.)*"|[eE][-+]?0*([1-9][0-9]{2,})$re$, 'g') AS token;
+    size := @extschema@.idempotency_printed_size(valid);
   END IF;
   RETURN CASE WHEN size > ceiling THEN @extschema@.idempotency_members_of(valid) END;
 END
@@ -3580,21 +3606,19 @@ LANGUAGE plpgsql
 AS $$
 DECLARE
   size integer := coalesce(octet_length(body), length(binary_body), 0);
+  has_own_limit boolean := NOT @extschema@.idempotency_setting_is('response_limit', '64MB');
   is_above_limit boolean;
   members jsonb;
   document jsonb;
   named_id text;
   headers json;
   is_plain boolean;
+  printed text;
   whole jsonb;
   ignored text;
 BEGIN
-  IF size > 64 * 1024 * 1024
-    OR NOT @extschema@.idempotency_setting_is('response_limit', '64MB')
-  THEN
-    IF id IS NOT NULL THEN
-      ignored := @extschema@.idempotency_check_size(size);
-    END IF;
+  IF id IS NOT NULL AND (size > 64 * 1024 * 1024 OR has_own_limit) THEN
+    ignored := @extschema@.idempotency_check_size(size);
   END IF;
 
   IF NOT @extschema@.idempotency_setting_is('jsonb_limit', 'off') THEN
@@ -3647,6 +3671,10 @@ BEGIN
       END;
     END;
   END IF;
+  -- Without headers a body is always printed by jsonb, where large exponents could fill the memory.
+  IF given IS NULL AND id IS NOT NULL AND is_secret IS NOT TRUE AND body ~ '[eE][-+]?[0-9]{3}' THEN
+    ignored := @extschema@.idempotency_check_size(@extschema@.idempotency_printed_size(body::json));
+  END IF;
   named_id := document ->> 'id';
   IF resource_id IS NULL AND length(named_id) = 36 THEN
     resource_id := CASE WHEN @extschema@.idempotency_is_uuid(named_id) THEN named_id::uuid END;
@@ -3665,11 +3693,21 @@ BEGIN
     is_plain := given IS NULL
       OR binary_body IS NULL AND members IS NULL
         AND @extschema@.idempotency_is_plain(body, document, given, headers);
-    IF NOT is_plain THEN
-      headers := headers::jsonb || given;
-      IF given ->> 'Content-Type' = '' THEN -- the response has no type
-        headers := headers::jsonb - 'Content-Type';
-      END IF;
+  END IF;
+  -- The client gets a plain body as jsonb prints it. If that text has outgrown response_limit, the
+  -- body is stored as it was sent, which is possible only with its headers.
+  printed := CASE WHEN is_plain AND id IS NOT NULL AND is_secret IS NOT TRUE THEN document END;
+  IF octet_length(printed) > 64 * 1024 * 1024 OR has_own_limit AND printed IS NOT NULL THEN
+    IF given IS NULL THEN
+      ignored := @extschema@.idempotency_check_size(octet_length(printed));
+    END IF;
+    is_plain := octet_length(printed)
+      <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text));
+  END IF;
+  IF NOT is_plain THEN
+    headers := headers::jsonb || given;
+    IF given ->> 'Content-Type' = '' THEN -- the response has no type
+      headers := headers::jsonb - 'Content-Type';
     END IF;
   END IF;
 
@@ -3684,14 +3722,15 @@ BEGIN
       @extschema@.idempotency_store(principal, id, CASE WHEN status < 300 THEN status ELSE 200 END,
         '{"one_time_secret": true}'::jsonb, resource_id, expiry, claim));
   ELSIF is_plain THEN
-    RETURN (true, headers, document::text,
+    RETURN (true, headers, printed,
       @extschema@.idempotency_store(principal, id, status, document, resource_id, expiry, claim));
   END IF;
 
   -- Authorization is a credential, so only the first response has it.
   whole := jsonb_strip_nulls(jsonb_build_object('headers', headers::jsonb - 'Authorization',
     'body', body, 'base64', encode(binary_body, 'base64')));
-  IF NOT has_effect AND (status / 100 = 3 OR @extschema@.idempotency_is_page(given)) THEN
+  IF NOT has_effect AND (status / 100 = 3 OR status < 300 AND @extschema@.idempotency_is_page(given))
+  THEN
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store_page(principal, id, status, whole, resource_id, claim));
   END IF;
@@ -3858,10 +3897,88 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_is_canonical(json) IS
 'Internal: whether a member or an element is a short value that is written in its canonical form.';
 
+-- Writes a value in one pass over its tokens. That is slower for most documents than the next
+-- function, but takes no longer for deep ones. It keeps the tokens on a stack, and each closing
+-- brace replaces those of its object with their sorted text.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_tokens(
+  value json, depth integer, is_exact boolean)
+RETURNS text
+LANGUAGE plpgsql IMMUTABLE
+SET plan_cache_mode = force_generic_plan -- a custom plan would copy the stack
+AS $$
+DECLARE
+  max_depth CONSTANT integer := 500; -- another limit would change the fingerprints of stored keys
+  token text;
+  previous_token text;
+  -- The stack has three columns. An entry's member is the index of the name that it belongs to.
+  texts text[];
+  names text[];
+  members integer[];
+  top integer := 0;
+  member integer := 0;
+  braces integer[]; -- for each depth, the index of the opening brace
+  has_duplicate boolean;
+BEGIN
+  FOR token IN
+    SELECT whole[1]
+    FROM regexp_matches(value::text, $re$"(?:[^"\\]|\\.)*"|[][{},:]|[-+.0-9a-zE]+$re$, 'g') AS whole
+  LOOP
+    IF token IN (']', '}') THEN
+      depth := depth - 1;
+    ELSIF depth > max_depth THEN
+      RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
+    ELSIF token IN ('[', '{') THEN
+      braces[depth] := top + 1;
+      depth := depth + 1;
+    ELSIF token = ':' THEN -- the last token was a name, and the one before it a comma or a brace
+      member := top;
+      members[top] := top;
+      names[top] := previous_token::json #>> '{}';
+      texts[top - 1] := '';
+    ELSIF token <> ',' THEN
+      previous_token := token;
+      IF NOT @extschema@.idempotency_is_canonical(token::json) THEN
+        token := @extschema@.idempotency_canonical_value(token::json, 1, is_exact);
+      END IF;
+    END IF;
+
+    IF token = '}' THEN
+      SELECT
+        '{' || coalesce(string_agg(canonical, ',' ORDER BY CASE
+          WHEN name !~ E'[\\uE000-\\U0010FFFF]' THEN name
+          ELSE @extschema@.idempotency_canonical_sort_key(name)
+        END COLLATE "C"), '') || '}',
+        count(*) > count(DISTINCT name)
+      INTO token, has_duplicate
+      FROM (
+        SELECT names[members[n]] AS name, string_agg(texts[n], '' ORDER BY n) AS canonical
+        FROM generate_series(braces[depth] + 1, top) AS n
+        GROUP BY members[n]) AS object_members;
+      IF has_duplicate THEN
+        RAISE duplicate_json_object_key_value USING MESSAGE = 'duplicate member name';
+      END IF;
+      FOR n IN braces[depth]..top LOOP
+        texts[n] := NULL;
+      END LOOP;
+      top := braces[depth] - 1;
+      member := members[top + 1];
+    END IF;
+    top := top + 1;
+    texts[top] := token;
+    members[top] := member;
+  END LOOP;
+  RETURN array_to_string(texts, '');
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_canonical_tokens(json, integer, boolean) IS
+'Internal: writes a deeply nested JSON value as canonical JSON.';
+
 -- Each level of a recursion holds copies of its text, so a plain recursion would need depth times
 -- size in memory. Here a child with more than half of the text leaves a gap, which the next round
 -- of the loop fills. The function calls itself only for the other children, so the text halves with
--- each call. Short children never leave a gap, because a call is faster.
+-- each call. Short children never leave a gap, because a call is faster. Each level parses its text
+-- again, so from the ninth level on we go by tokens.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(
   value json, depth integer, is_exact boolean)
 RETURNS text
@@ -3869,7 +3986,6 @@ LANGUAGE plpgsql IMMUTABLE
 AS $$
 DECLARE
   gap CONSTANT text := E'\x01'; -- canonical JSON has no control characters
-  max_depth CONSTANT integer := 500; -- another limit would change the fingerprints of stored keys
   before_gap text;
   after_gap text;
   size_limit integer; -- at most one child is larger
@@ -3878,8 +3994,9 @@ DECLARE
   has_duplicate boolean;
 BEGIN
   LOOP
-    IF depth > max_depth THEN
-      RAISE statement_too_complex USING MESSAGE = 'nesting too deep';
+    IF depth > 8 AND json_typeof(value) IN ('object', 'array') THEN
+      canonical := @extschema@.idempotency_canonical_tokens(value, depth, is_exact);
+      EXIT;
     END IF;
     CASE json_typeof(value)
       WHEN 'string' THEN
@@ -3903,8 +4020,7 @@ BEGIN
               ELSE @extschema@.idempotency_canonical_string(name)
             END || ':' || CASE
               WHEN pg_column_size(member) > size_limit THEN gap
-              WHEN depth < max_depth AND @extschema@.idempotency_is_canonical(member)
-              THEN member::text
+              WHEN @extschema@.idempotency_is_canonical(member) THEN member::text
               ELSE @extschema@.idempotency_canonical_value(member, depth + 1, is_exact)
             END,
             ','
@@ -3925,7 +4041,7 @@ BEGIN
           '[' || coalesce(string_agg(
             CASE
               WHEN pg_column_size(item) > size_limit THEN gap
-              WHEN depth < max_depth AND @extschema@.idempotency_is_canonical(item) THEN item::text
+              WHEN @extschema@.idempotency_is_canonical(item) THEN item::text
               ELSE @extschema@.idempotency_canonical_value(item, depth + 1, is_exact)
             END,
             ',' ORDER BY number), '') || ']',
@@ -3981,8 +4097,10 @@ AS $$
 DECLARE
   head bytea;
   document text;
+  canonical text;
   rounded bytea;
   exact bytea;
+  has_wide_number boolean;
 BEGIN
   IF method IS NULL OR path IS NULL THEN
     PERFORM @extschema@.idempotency_require('method', method),
@@ -4000,16 +4118,20 @@ BEGIN
   head := convert_to(upper(method COLLATE "C") || E'\n' || path || E'\n', 'UTF8');
   BEGIN
     document := convert_from(body, 'UTF8');
-    rounded := convert_to(@extschema@.idempotency_canonical_json(document, false), 'UTF8');
+    canonical := @extschema@.idempotency_canonical_json(document, false);
+    rounded := convert_to(canonical, 'UTF8');
   EXCEPTION WHEN data_exception OR feature_not_supported OR statement_too_complex THEN
     NULL; -- a body without a canonical form in this database's encoding is hashed as it is
   END;
+  -- A number from 9e15 on is wide, but digits in a string are not. The first pattern is quicker.
+  has_wide_number := canonical ~ '[0-9]{16}|[0-9]e[+]' AND canonical
+    ~ $re$^(?:(?:[^"]|"(?:[^"\\]|\\.)*")*[:,[])?-?(?:9[0-9]{15}|[0-9]{17}|[0-9.]+e[+])$re$;
   IF rounded IS NOT NULL AND document ~ '(^|[[:space:]:,[])-?[0-9.]{16}' THEN
     exact := convert_to(@extschema@.idempotency_canonical_json(document, true), 'UTF8');
   END IF;
-  IF exact <> rounded THEN
+  IF exact <> rounded OR has_wide_number THEN
     RETURN substr(sha256(head || rounded), 1, 16) || decode('ff494b4e', 'hex')
-      || substr(sha256(head || exact), 21);
+      || substr(sha256(head || coalesce(exact, rounded)), 21);
   END IF;
   RETURN sha256(head || coalesce(rounded, body, ''));
 END
@@ -4053,11 +4175,16 @@ DECLARE
 BEGIN
   IF @extschema@.idempotency_is_uuidv7(value) THEN
     RETURN value::uuid;
+  ELSIF octet_length(value) > 1024 THEN -- the libraries cut a longer value off
+    RETURN NULL;
   END IF;
 
   bare := btrim(value, E' \t');
   is_quoted := bare LIKE '"%';
   IF is_quoted THEN
+    IF length(regexp_replace(bare, $re$^"(?:[^"\\]|\\.)*"$re$, '')) > 255 THEN
+      RETURN NULL; -- the parameters are too long
+    END IF;
     -- Parse a quoted header value with optional parameters (RFC 9651), such as "abc";n=1. The first
     -- line of the pattern matches the quoted key, and the second a parameter's name. The further
     -- lines match the types that a parameter's value can have.
@@ -4531,6 +4658,16 @@ BEGIN
       HINT = 'Run migrations/migrate up as the owner of the functions, who must be a member of the '
         'role that owns the table. If only the table belongs to a superuser, give it to the owner '
         'of the functions instead.';
+  ELSIF (SELECT rolsuper FROM pg_roles WHERE rolname = CURRENT_USER) AND EXISTS (
+    SELECT FROM pg_trigger
+    WHERE tgrelid = '@extschema@.idempotency_keys'::regclass AND tgenabled <> 'D'
+    AND tgtype & 8 <> 0) -- it fires on DELETE
+  THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = 'the cleanup would run a trigger as a superuser',
+      DETAIL = 'The cleanup acts as the owner of the table idempotency_keys, who is a superuser.',
+      HINT = 'To give the table a safe owner, let a superuser run: '
+        'SELECT @extschema@.idempotency_install();';
   END IF;
 
   -- With FORCE ROW LEVEL SECURITY, the policies apply to this function too. Only the extension can
@@ -4581,6 +4718,7 @@ BEGIN
   SELECT count(*), count(*) FILTER (WHERE is_open_case), coalesce(max(expires_at), reached)
   INTO deleted, open_cases, reached
   FROM batch;
+  SET CONSTRAINTS ALL IMMEDIATE; -- at the commit, a deferred trigger would run as our caller
   PERFORM set_config('idempotency_cleanup.open_cases', open_cases::text, true);
   PERFORM set_config('idempotency_cleanup.reached', reached::text, true);
   RETURN deleted;
@@ -5203,6 +5341,11 @@ BEGIN
       HINT = 'Roll back. If the handler is only slow, set idempotency.takeover_after higher.';
   END IF;
 
+  -- A mark has to survive a crash. The handler may charge a card after any mark, since a library
+  -- that has seen a mark commit sends no second one for mark_effect().
+  IF current_setting('synchronous_commit') = 'off' THEN
+    SET LOCAL synchronous_commit = local;
+  END IF;
   ignored := set_config('lock_timeout', earlier_timeout, true);
   IF has_policies THEN
     PERFORM set_config('app.principal', earlier_principal, true);
@@ -5337,7 +5480,7 @@ DECLARE
   can_be_stored boolean := status >= 200
     AND (is_success OR NOT is_secret)
     AND NOT response @> '{"incomplete": true}'
-    AND coalesce(octet_length(body), length(binary_body), 0)
+    AND greatest(octet_length(body), length(binary_body), (response ->> 'size')::numeric, 0)
       <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text));
   has_mark boolean;
   verdict text;
@@ -5899,7 +6042,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_comparable(bytea, bytea) IS
 'Internal: whether two fingerprints are keyed with the same secret, or are both plain.';
 -- Compares fingerprints. That of a body with long numbers is the first half of the hash in which
 -- they are rounded, a marker, and the end of a hash that has all their digits. Before format 6 such
--- a request stored the rounded hash, so we accept that hash too. docs/formats.md has the
+-- a request stored the rounded hash, so we accept that hash too. A plain row also has the marker
+-- for a wide number, where a library that seals sends the hash without it. docs/formats.md has the
 -- format, and client/core/long_numbers.cpp has this function for C++.
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_is_same_request(stored bytea, given bytea)
@@ -5908,7 +6052,8 @@ LANGUAGE sql IMMUTABLE CALLED ON NULL INPUT PARALLEL SAFE
 RETURN stored = given
   OR pg_catalog.substr(given, 17, 4) = pg_catalog.decode('ff494b4e', 'hex')
   AND pg_catalog.substr(stored, 17, 4) <> pg_catalog.decode('ff494b4e', 'hex')
-  AND pg_catalog.substr(stored, 1, 16) = pg_catalog.substr(given, 1, 16);
+  AND pg_catalog.substr(stored, 1, 16) = pg_catalog.substr(given, 1, 16)
+  OR stored = pg_catalog.overlay(given, pg_catalog.decode('ff494b4e', 'hex'), 17);
 
 COMMENT ON FUNCTION @extschema@.idempotency_is_same_request(bytea, bytea) IS
 'Internal: whether a request with the second fingerprint is a retry of one with the first.';
@@ -5960,11 +6105,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   -- We insert only into a table named principals. If the foreign key refers to another table, such
   -- as the application's users, the application has to add the row.
   principals regclass := (
@@ -6005,13 +6146,8 @@ AS $$
   -- such a table a row may be a user's account, so we must not add rows with the owner's
   -- privileges.
   SELECT confrelid
-  FROM
-    coalesce(
-      (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-      to_regnamespace('@extschema@')) AS home,
-    to_regclass(home::regnamespace || '.principals') AS principals,
-    pg_constraint
-  WHERE conrelid = to_regclass(home::regnamespace || '.idempotency_keys') AND confrelid = principals
+  FROM CAST(to_regnamespace('@extschema@') AS text) AS home, to_regclass(home || '.principals') AS principals, pg_constraint
+  WHERE conrelid = to_regclass(home || '.idempotency_keys') AND confrelid = principals
   -- Either of two signs shows that we have created principals: the COMMENT ON of migration 00001,
   -- or the constraint made_by_pg_idempotency, which idempotency_install adds.
   AND (
@@ -6038,11 +6174,11 @@ RETURNS boolean
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 RETURN (
-  NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
+  false
+  AND NOT pg_catalog.has_table_privilege(@extschema@.idempotency_own_principals(), 'INSERT')
   AND EXISTS (
-    SELECT FROM pg_catalog.pg_extension
-    JOIN pg_catalog.pg_class AS keys ON relnamespace = extnamespace
-    WHERE extname = 'pg_idempotency' AND relname = 'idempotency_keys'
+    SELECT FROM pg_catalog.pg_class AS keys
+    WHERE relnamespace = to_regnamespace('@extschema@') AND relname = 'idempotency_keys'
     AND pg_catalog.has_table_privilege(keys.oid, 'INSERT'))
 ) IS TRUE;
 
@@ -6680,11 +6816,7 @@ LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   entry oid := format('%s.idempotency_check_deferred(boolean)', home)::regprocedure;
   by_name oid := format('%s.idempotency_check_by_name(boolean)', home)::regprocedure;
   command text := format('CALL %s.idempotency_check_deferred(%s)', home, every::text);
@@ -6903,6 +7035,68 @@ $$;
 
 COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects(regclass, uuid, uuid) IS
 'Internal: keeps the redirects that lead to a key for as long as that key.';
+-- Finds the finished steps of a request that an attempt has not reached. A refusal of such an
+-- attempt says nothing about those steps, which may have charged a card, so it is not stored.
+
+-- Nothing leads from a request's row to its steps, so this reads all keys of the principal. That is
+-- why only an attempt that has resumed its request reports the steps that it has reached.
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_missed_step(keys regclass, claim jsonb, response jsonb)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off
+SET jit = off
+AS $$
+DECLARE
+  home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
+  principal uuid := claim ->> 'principal_id';
+  id uuid := claim ->> 'key';
+  sent_keys uuid[];
+  actions text[];
+  missed_keys uuid[];
+  has_missed boolean;
+BEGIN
+  -- A step's key is derived from the key that the client has sent, up to 20 redirects earlier.
+  EXECUTE format(
+    'SELECT array_agg(%s.idempotency_key_in_chain($1, -n)) FROM generate_series(0, 20) AS n', home)
+  INTO sent_keys
+  USING id;
+
+  -- A step has the fingerprint of its request. The second half can differ between formats.
+  EXECUTE format($query$
+    SELECT array_agg(key) FILTER (WHERE key = ANY ($3)), array_agg(DISTINCT action)
+    FROM %1$s
+    WHERE principal_id = $1
+    AND (key = ANY ($3) OR substr(request_sha256::bytea, 1, 16) = (
+      SELECT substr(request_sha256::bytea, 1, 16) FROM %1$s WHERE principal_id = $1 AND key = $2))
+    $query$, keys)
+  INTO sent_keys, actions
+  USING principal, id, sent_keys;
+
+  -- A step's action ends with a space and the step's name. The route may have been renamed since,
+  -- and equal requests share their fingerprint, so only the key tells whether a step is ours.
+  EXECUTE format($query$
+    SELECT array_agg(%s.idempotency_key(VARIADIC ARRAY[$1::text, sent::text, 'step ' || name]))
+    FROM unnest($2) AS sent,
+      unnest($3) AS action,
+      generate_series(1, length(action)) AS space,
+      substr(action, space + 1) AS name
+    WHERE substr(action, space, 1) = ' ' AND NOT $4 ? name$query$, home)
+  INTO missed_keys
+  USING principal, sent_keys, actions, response -> 'steps';
+
+  EXECUTE format($query$
+    SELECT EXISTS (
+      SELECT FROM %s
+      WHERE principal_id = $1 AND key = ANY ($2) AND timestamptz_gt(expires_at, $3))$query$, keys)
+  INTO has_missed
+  USING principal, missed_keys, (claim ->> 'created_at')::timestamptz;
+  RETURN has_missed;
+END
+$$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_has_missed_step(regclass, jsonb, jsonb) IS
+'Internal: whether a request has a finished step that is not in the member steps of its response.';
 -- Ends an attempt with own commits. This decides whether a write can be repeated, so it is done in
 -- three parts: idempotency_find_key reads, idempotency_decide_end decides without touching a table,
 -- and idempotency_apply_end writes. tests/regress/expected/end_decision.out has the decision as a
@@ -6973,7 +7167,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_has_temporary_error(jsonb) IS
 --   success         a 2xx other than an HTML page, which is stored
 --   page            an HTML page with a 2xx, or a redirect, which is not stored. Its handler may
 --                   have rejected a form, or set a cookie that a replay would lack
---   final_error     an error that is stored, unless the key comes from a form
+--   final_error     an error that is stored. With the key of a form, only if it is declared final
 --   other           any other error, which is not stored
 --
 -- change says what happens to the key's row:
@@ -7071,7 +7265,9 @@ BEGIN
     reply := CASE WHEN mark_was_refused AND status < 400 THEN 'replaced' ELSE 'watch' END;
     change := 'keep_unmarked';
 
-  ELSIF can_be_stored AND (kind = 'success' OR kind = 'final_error' AND NOT claim ? 'is_form') THEN
+  ELSIF can_be_stored AND (kind = 'success'
+    OR kind = 'final_error' AND (NOT claim ? 'is_form' OR response @> '{"final": true}'))
+  THEN
     reply := 'store';
 
   ELSIF status < 400 OR claim ? 'replaced_draft' THEN
@@ -7654,11 +7850,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   key_table regclass := home || '.idempotency_keys';
   is_uuid boolean := user_id COLLATE "C" ~* '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$';
   requests uuid[];
@@ -7782,9 +7974,7 @@ LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   earlier_principal text := current_setting('app.principal', true);
   held record;
   deleted bigint;
@@ -7889,9 +8079,7 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   earlier_principal text := current_setting('app.principal', true);
   response record;
   held record;
@@ -7959,9 +8147,7 @@ LANGUAGE plpgsql VOLATILE CALLED ON NULL INPUT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   earlier_principal text := current_setting('app.principal', true);
   held record;
 BEGIN
@@ -8015,9 +8201,7 @@ LANGUAGE plpgsql VOLATILE CALLED ON NULL INPUT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   earlier_principal text := current_setting('app.principal', true);
   held record;
   is_settled boolean;
@@ -8071,11 +8255,7 @@ LANGUAGE plpgsql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   name regclass := home || '.idempotency_keys';
   until timestamptz := now();
   step interval := '5 minutes';
@@ -8142,13 +8322,10 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-  -- Our schema's name was written into this function at installation. The extension's schema can be
-  -- renamed later, so we ask pg_extension first.
-  home regnamespace := coalesce(
-    (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_idempotency'),
-    to_regnamespace('@extschema@'));
+  home regnamespace := to_regnamespace('@extschema@');
   command text := format('CALL %s.idempotency_cleanup(NULL::integer)', home);
-  cron_version text := (SELECT extversion FROM pg_extension WHERE extname = 'pg_cron');
+  cron_version text := (
+    SELECT installed_version FROM pg_available_extensions WHERE name = 'pg_cron');
   cron_database text := (SELECT setting FROM pg_settings WHERE name = 'cron.database_name');
   -- Few roles may read cron.database_name, but every role may ask whether pg_cron has defined it.
   cron_is_loaded boolean := 'NO_SHOW_ALL' <> ALL (pg_settings_get_flags('cron.database_name'));
@@ -8430,7 +8607,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_stored_secrets(integer) IS
 -- The privileges of the routines and the view that this script has created, in both installations.
 -- It leaves alone the objects whose oids are in the setting idempotency_migrate.keep_privileges.
 --
--- Default privileges may grant EXECUTE to other roles, or withhold it from PUBLIC. We undo both.
+-- Default privileges may grant EXECUTE to other roles, or withhold it from PUBLIC. We undo both,
+-- also on a public routine: PostgreSQL would record such a grant as the extension's own, and before
+-- version 17, a dump then fails to restore once that role has been dropped.
 DO $$
 DECLARE
   old oid[] := current_setting('idempotency_migrate.keep_privileges');
@@ -8450,17 +8629,17 @@ BEGIN
     FROM pg_class
     WHERE oid = '@extschema@.idempotency_waiting'::regclass AND oid <> ALL (old)
   LOOP
+    FOR role IN
+      SELECT DISTINCT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC')
+      FROM aclexplode(new.acl)
+      WHERE grantee <> new.owner AND (grantee <> 0 OR new.purposes <> '{}')
+    LOOP
+      EXECUTE format('REVOKE ALL ON %s FROM %s', new.object, role);
+    END LOOP;
     IF new.purposes = '{}' THEN
       EXECUTE format('GRANT EXECUTE ON %s TO PUBLIC', new.object);
       CONTINUE;
     END IF;
-    FOR role IN
-      SELECT DISTINCT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC')
-      FROM aclexplode(new.acl)
-      WHERE grantee <> new.owner
-    LOOP
-      EXECUTE format('REVOKE ALL ON %s FROM %s', new.object, role);
-    END LOOP;
     EXECUTE format('GRANT %s ON %s TO pg_database_owner%s',
       CASE WHEN starts_with(new.object, 'TABLE') THEN 'SELECT' ELSE 'EXECUTE' END, new.object,
       CASE WHEN 'monitor' = ANY (new.purposes) THEN ', pg_monitor' END);
@@ -8581,8 +8760,8 @@ BEGIN
       SELECT *, signature = ANY ($2) OR oid IN (
         SELECT objid
         FROM pg_depend
-        JOIN pg_extension AS e ON e.oid = refobjid AND e.tableoid = refclassid
-        WHERE extname = 'pg_idempotency' AND deptype = 'e') AS is_ours
+        WHERE deptype = 'e'
+        AND (pg_identify_object(refclassid, refobjid, 0)).identity = 'pg_idempotency') AS is_ours
       FROM (%s) AS catalog
     ) AS objects$query$, current_setting('idempotency_migrate.catalog'))
   INTO before, lost
@@ -8656,10 +8835,13 @@ BEGIN
     THEN
       BEGIN
         EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
-        wanted := 'extension';
         RAISE SQLSTATE 'IK000'; -- rolls CREATE EXTENSION back
       EXCEPTION WHEN SQLSTATE 'IK000' OR insufficient_privilege OR undefined_file THEN
-        NULL;
+        -- A library that does not load is no reason for the other kind: create_extension.sql
+        -- reports it. A superuser lacks a privilege only if the server cannot read that file.
+        IF SQLSTATE <> '42501' OR current_setting('is_superuser')::boolean THEN
+          wanted := 'extension';
+        END IF;
       END;
     END IF;
   END IF;
@@ -8667,7 +8849,7 @@ BEGIN
   -- With Citus we refuse a new SQL-only installation. An existing one still gets its updates, with
   -- a warning.
   IF wanted = 'portable' AND installed <> 'portable'
-    AND EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+    AND to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL
   THEN
     RAISE feature_not_supported USING
       MESSAGE = 'Citus needs the extension pg_idempotency',
@@ -8913,8 +9095,16 @@ BEGIN
     BEGIN
       EXECUTE format('CREATE EXTENSION pg_idempotency SCHEMA %s', home);
     EXCEPTION WHEN undefined_file OR feature_not_supported OR insufficient_privilege THEN
+      IF newest IS NOT NULL
+        AND (SQLSTATE = '58P01' OR SQLSTATE = '42501' AND current_setting('is_superuser')::boolean)
+      THEN
+        RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
+          DETAIL = 'The server has the extension pg_idempotency, but cannot load its library.',
+          HINT = 'Build the extension for this server, and install it again. To do without the '
+            'extension, run: pg_idempotency portable CONNINFO --schema ' || home;
+      END IF;
       RAISE USING ERRCODE = SQLSTATE, MESSAGE = SQLERRM,
-        HINT = CASE WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'citus')
+        HINT = CASE WHEN to_regclass('pg_catalog.pg_dist_partition') IS NOT NULL
           THEN 'Citus needs the extension. Install its files on every node, and run this as a '
             'superuser.'
           ELSE 'If this server does not offer the extension, or you may not install it, '
