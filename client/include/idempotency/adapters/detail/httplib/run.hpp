@@ -30,6 +30,7 @@ Response copy_without_stream(const Response& original) {
     if constexpr (requires { original.trailers; }) {
         copy.trailers = original.trailers;
     }
+    // cppcheck-suppress duplicateCondition ; it does not look into a requires expression
     if constexpr (requires { original.user_data; }) {
         copy.user_data = original.user_data;
     }
