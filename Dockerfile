@@ -1,6 +1,7 @@
 # PostgreSQL's own image with the extension, pg_cron, pg_idempotency and the doctor. It installs nothing into a database,
 # so a restore finds an empty one. docs/install.md#container shows how to run it.
 #
+# - The build needs BuildKit. Before Docker 23, set DOCKER_BUILDKIT=1.
 # - With --build-arg PG_MAJOR=18 or later, mount the volume at /var/lib/postgresql.
 # - If you set POSTGRES_USER, also pass it to docker exec as -e PGUSER=NAME.
 # - On a new volume, pg_cron runs its jobs in background workers, so they need no password but cannot contain BEGIN.
@@ -12,8 +13,10 @@ ARG PG_MAJOR=17
 FROM postgres:$PG_MAJOR-trixie AS production
 ARG PG_MAJOR
 COPY . /tmp/source
-# The extension has to run with this image's libstdc++, so Debian's compiler builds it. Debian's CMake is too old.
-RUN tools="g++ libcli11-dev libpq-dev libssl-dev libyaml-cpp-dev make nlohmann-json3-dev pkg-config postgresql-server-dev-$PG_MAJOR python3-venv zlib1g-dev" && \
+# Debian's GCC and CMake are too old. GCC is only mounted, because what it builds here needs none of its libraries.
+RUN --mount=from=gcc:16-trixie,source=/usr/local,target=/mnt/gcc \
+    PATH=/mnt/gcc/bin:$PATH && \
+    tools="binutils libc6-dev libcli11-dev libpq-dev libssl-dev libyaml-cpp-dev make nlohmann-json3-dev pkg-config postgresql-server-dev-$PG_MAJOR python3-venv zlib1g-dev" && \
     apt-get update && \
     apt-get install -y --no-install-recommends postgresql-$PG_MAJOR-cron $tools && \
     python3 -m venv /tmp/source/venv && . /tmp/source/venv/bin/activate && pip install --no-cache-dir 'cmake>=4.4' && \

@@ -125,6 +125,8 @@ done 3<"$1"
 SHELL
 chroot "$machine" chown -R dev /home/dev
 
+test_that 'the machine has GCC 16' tests/support/chroot.sh add "$machine" gcc
+
 cp -a "$machine" "$work/image"
 tests/support/manual.py example container >"$work/image/root/container"
 tests/support/excerpt.py Dockerfile 'pg_idempotency setup' >"$work/image/root/container-init"
@@ -132,7 +134,7 @@ test_that 'the image installs nothing, and can be set up' tests/support/chroot.s
   "PIP_CERT=/etc/ssl/certs/ca-certificates.crt PGPORT=$(free_port) /home/dev/pg_idempotency/tests/packaging/image.sh /root/container /root/container-init"
 rm -rf --one-file-system "$work/image"
 
-test_that 'the newcomers have the toolchains' tests/support/chroot.sh add "$machine" cmake gcc node python
+test_that 'the newcomers have the other toolchains' tests/support/chroot.sh add "$machine" cmake node python
 
 cp -a "$machine" "$work/tutorial"
 tests/support/chroot.sh run "$work/tutorial" 'su dev --login --command "bash ~/type ~/tutorial"' || failed=1

@@ -9,6 +9,13 @@ PG_MAJOR=$(ls /usr/lib/postgresql)
 export PG_MAJOR PGDATA=/var/lib/postgresql/data POSTGRES_USER=postgres POSTGRES_DB=shop
 PATH=$PATH:/usr/lib/postgresql/$PG_MAJOR/bin
 
+# The GCC 16 of toolchains.sh stands for that of the mounted image, which has no cc. Only this step finds the compiler,
+# and no program finds its libstdc++.
+run_with_mounted_gcc() { # COMMAND
+  mkdir -p /mnt/gcc/bin && mv /usr/local/bin/{c++,g++,gcc} /mnt/gcc/bin &&
+    rm /usr/local/bin/cc /etc/ld.so.conf.d/00-gcc.conf && ldconfig &&
+    sh -c "$1" </dev/null && rm -r /mnt/gcc /usr/local/lib/toolchains/gcc
+}
 build() {
   local step
   [ "$(grep '^FROM ' Dockerfile | cut -d ' ' -f 3-)" = 'AS production' ]
@@ -16,6 +23,7 @@ build() {
     while read -r step; do
       case $step in
         'COPY . /tmp/source') mkdir /tmp/source && sed -n 's/^!//p' .dockerignore | sh -c 'cp -r --parents $(cat) /tmp/source' ;;
+        'RUN --mount=from=gcc:16-trixie,source=/usr/local,target=/mnt/gcc '*) run_with_mounted_gcc "${step#RUN * }" ;;
         'RUN '*) sh -c "${step#RUN }" </dev/null ;;
         *) echo "unknown step: $step" && false ;;
       esac || exit 1
