@@ -12,7 +12,7 @@ suite(servers.19 SECONDS 940 BUILDS extension INSTALLS @pytest RUNS tests/packag
 # for Linux on arm64, under qemu.
 suite(macos.extension SECONDS 26 BUILDS extension INSTALLS @macos RUNS tests/packaging/macos.sh extension)
 suite(macos.library SECONDS 400 INSTALLS @cpp @macos RUNS tests/packaging/macos.sh library)
-suite(arm64 SECONDS 300 INSTALLS @arm64 RUNS tests/packaging/arm64.sh)
+suite(arm64 SECONDS 420 RUNS tests/packaging/arm64.sh)
 
 # On a fresh machine, each command of the README works, also without root, and so do the Debian packages. Each package
 # installs from a git URL.
