@@ -140,8 +140,8 @@ def parallel_transactions_commit_under_stricter_isolation(t: Trial) -> None:
 
 def commit_runs_under_the_role_of_the_handler(t: Trial) -> None:
     """Only the commit fills a held cursor, which then stays in the session."""
-    cursor = """DECLARE held CURSOR WITH HOLD FOR
-                SELECT conformance.attempt(1, 'SELECT 1 / (current_user <> session_user)::integer')"""
+    check = "SELECT 1 / (current_user <> session_user)::integer"
+    cursor = f"DECLARE held CURSOR WITH HOLD FOR {in_attempts(1, check)}"
     handler = script(commit(AS_VISITOR, write(), sql(cursor)))
     expect_fresh(t.post(handler, OWN))
     t.expect_attempts(1)
