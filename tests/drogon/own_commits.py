@@ -174,6 +174,14 @@ def returning_no_row(t: Trial, function: str) -> Iterator[None]:
 
 
 @test
+def function_that_returns_no_row_gets_a_500(t: Trial) -> None:
+    for name, route in (("open", "/plain"), ("open", OWN), ("close", "/plain")):
+        with returning_no_row(t, f"idempotency_{name}"):
+            expect_fresh(t.post(route=route), 500)
+        t.expect_nothing_committed()
+
+
+@test
 def mark_that_returns_no_row_does_not_end_the_service(t: Trial) -> None:
     with returning_no_row(t, "idempotency_mark"):
         first = t.post(script(write()), OWN)

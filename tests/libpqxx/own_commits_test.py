@@ -379,6 +379,13 @@ def returning_no_row(t: Trial, function: str) -> Iterator[None]:
         t.execute(f"ALTER FUNCTION replaced RENAME TO {function}")
 
 
+def test_function_that_returns_no_row_gets_a_500(t: Trial) -> None:
+    for name, route in (("open", "/plain"), ("open", "/own"), ("close", "/plain")):
+        with returning_no_row(t, f"idempotency_{name}"):
+            expect_fresh(t.post(ORDER, route), 500)
+        t.expect_nothing_committed()
+
+
 def test_mark_that_returns_no_row_does_not_end_the_service(t: Trial) -> None:
     with returning_no_row(t, "idempotency_mark"):
         first = post(t)
