@@ -143,10 +143,10 @@ void refuse_triggers_of_superuser(const Table& table) {
         pg::execute("SELECT FROM pg_trigger WHERE tgenabled <> 'D' AND (NOT tgisinternal OR tgtype & 8 <> 0)"
                     " AND (tgrelid = $1 OR tgrelid IN (SELECT relid FROM pg_partition_tree($1)))",
                     {{REGCLASSOID, ObjectIdGetDatum(table.oid)}}) > 0) {
-        pg::fail(ERRCODE_INSUFFICIENT_PRIVILEGE, "the cleanup would run a trigger as a superuser",
-                 "The cleanup acts as the owner of the table idempotency_keys, who is a superuser.",
-                 "To give the table a safe owner, let a superuser run: SELECT " + table.schema +
-                     ".idempotency_install();");
+        pg::fail(
+            ERRCODE_INSUFFICIENT_PRIVILEGE, "the cleanup would run a trigger as a superuser",
+            "The cleanup acts as the owner of the table idempotency_keys, who is a superuser.",
+            "To give the table a safe owner, let a superuser run: SELECT " + table.schema + ".idempotency_install();");
     }
 }
 
@@ -215,8 +215,8 @@ std::string keys_in(const Table& part, const Table& table) {
 }
 
 std::string sql_to_delete_batch(const std::string& keys) {
-    return "WITH deleted AS (DELETE FROM " + keys +
-           " AND ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT ctid FROM " + keys +
+    return "WITH deleted AS (DELETE FROM " + keys + " AND ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT ctid FROM " +
+           keys +
            " AND expires_at OPERATOR(pg_catalog.>=) $1 AND expires_at OPERATOR(pg_catalog.<=) $2"
            " ORDER BY expires_at LIMIT $3 FOR UPDATE SKIP LOCKED))"
            " RETURNING expires_at::pg_catalog.timestamptz AS expires_at, " +
