@@ -30,8 +30,7 @@ z_stream stream_that_reads(std::string_view input) {
 /// typical response. So a short input gets a table that is just large enough.
 int memory_level_for(std::size_t size) {
     constexpr int default_level = 8;
-    // NOLINTNEXTLINE(readability-redundant-casting): in GCC 12, bit_width returns a size_t
-    return std::clamp(static_cast<int>(std::bit_width(size)) - 7, 1, default_level);
+    return std::clamp(std::bit_width(size) - 7, 1, default_level);
 }
 
 void require_started(int result) {
