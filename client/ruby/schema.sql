@@ -3512,7 +3512,8 @@ LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE
 AS $$
 BEGIN
   RETURN (
-    SELECT least(octet_length(body::text) + coalesce(sum(left(token[1], 8)::integer), 0), 2147483647)
+    SELECT least(2147483647,
+      octet_length(body::text) + coalesce(sum(left(token[1], 8)::integer), 0))
     FROM regexp_matches(body::text, $re$"(?:[^"\\]|\\.)*"|[eE][-+]?0*([1-9][0-9]{2,})$re$, 'g')
       AS token);
 END
@@ -3729,7 +3730,8 @@ BEGIN
   -- Authorization is a credential, so only the first response has it.
   whole := jsonb_strip_nulls(jsonb_build_object('headers', headers::jsonb - 'Authorization',
     'body', body, 'base64', encode(binary_body, 'base64')));
-  IF NOT has_effect AND (status / 100 = 3 OR status < 300 AND @extschema@.idempotency_is_page(given))
+  IF NOT has_effect
+    AND (status / 100 = 3 OR status < 300 AND @extschema@.idempotency_is_page(given))
   THEN
     RETURN (true, headers, NULL::text,
       @extschema@.idempotency_store_page(principal, id, status, whole, resource_id, claim));
