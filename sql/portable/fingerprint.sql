@@ -234,7 +234,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_canonical_tokens(json, integer, bool
 -- size in memory. Here a child with more than half of the text leaves a gap, which the next round
 -- of the loop fills. The function calls itself only for the other children, so the text halves with
 -- each call. Short children never leave a gap, because a call is faster. Each level parses its text
--- again, so from the ninth level on we go by tokens.
+-- again, so below the sixteenth level we go by tokens.
 CREATE FUNCTION @extschema@.idempotency_canonical_value(
   value json, depth integer, is_exact boolean)
 RETURNS text
@@ -250,7 +250,7 @@ DECLARE
   has_duplicate boolean;
 BEGIN
   LOOP
-    IF depth > 8 AND json_typeof(value) IN ('object', 'array') THEN
+    IF depth > 16 AND json_typeof(value) IN ('object', 'array') THEN
       canonical := @extschema@.idempotency_canonical_tokens(value, depth, is_exact);
       EXIT;
     END IF;

@@ -11,7 +11,7 @@ SELECT * FROM vectors WHERE idempotency_fingerprint(method, path, body) <> sha25
 SELECT vector ->> 'name'
 FROM json_array_elements(:'vectors') AS vector,
   decode(vector ->> 'body', 'hex') AS body,
-  coalesce(repeat('[{"a":1,"b":', 5)::bytea || decode(vector ->> 'canonical', 'hex') || repeat('},1]', 5)::bytea,
-    repeat('[ {"b":', 5)::bytea || body || repeat(', "a":1.0},1]', 5)::bytea) AS covered,
-  idempotency_fingerprint('POST', '/', repeat('[ {"b":', 5)::bytea || body || repeat(', "a":1.0},1]', 5)::bytea) AS fingerprint
+  coalesce(repeat('[{"a":1,"b":', 9)::bytea || decode(vector ->> 'canonical', 'hex') || repeat('},1]', 9)::bytea,
+    repeat('[ {"b":', 9)::bytea || body || repeat(', "a":1.0},1]', 9)::bytea) AS covered,
+  idempotency_fingerprint('POST', '/', repeat('[ {"b":', 9)::bytea || body || repeat(', "a":1.0},1]', 9)::bytea) AS fingerprint
 WHERE length(body) BETWEEN 1 AND 900 AND substr(fingerprint, 1, 16) <> substr(sha256(E'POST\n/\n'::bytea || covered), 1, 16);
