@@ -30,7 +30,7 @@ constexpr Members::Known response_members[] = {
     {"status", number},      {"headers", object},     {"sqlstates", strings},  {"undone", boolean},
     {"secret", boolean},     {"resource_id", string}, {"has_effect", boolean}, {"temporary", boolean},
     {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean},
-    {"final", boolean},      {"steps", strings},      {"size", number}};
+    {"final", boolean},      {"steps", strings},      {"resumed", boolean},    {"size", number}};
 
 /// Whether the SQLSTATE is a conflict with another transaction, after which a new attempt can succeed at once.
 bool is_conflict(std::string_view sqlstate) {
@@ -102,6 +102,7 @@ HandlerResponse step_result(const Members& response, const pg::Arguments& argume
     HandlerResponse result;
     result.status = 200;
     result.headers.emplace();
+    result.resource_id = response.uuid("resource_id");
     add_body(result, response, arguments);
     return result;
 }

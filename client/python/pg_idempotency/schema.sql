@@ -3082,7 +3082,7 @@ BEGIN
   THEN
     PERFORM @extschema@.idempotency_check_close(opened, response);
     is_secret := response @> '{"secret": true}' AND NOT opened ? 'step_key';
-    resource_id := CASE WHEN NOT opened ? 'step_key' THEN response ->> 'resource_id' END;
+    resource_id := response ->> 'resource_id';
   END IF;
 
   IF opened ? 'step_key' THEN
@@ -3234,6 +3234,7 @@ BEGIN
     "marked": "true or false",
     "single_commit": "true or false",
     "steps": "an array of strings",
+    "resumed": "true or false",
     "size": "a number",
     "cookies": "an array of strings"}'::jsonb);
   IF NOT claim ? 'attempt' THEN
@@ -3243,9 +3244,7 @@ BEGIN
   END IF;
   IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
     PERFORM @extschema@.idempotency_miss_member('response', 'status');
-  ELSIF NOT claim ? 'step_key'
-    AND NOT @extschema@.idempotency_is_uuid(response ->> 'resource_id')
-  THEN
+  ELSIF NOT @extschema@.idempotency_is_uuid(response ->> 'resource_id') THEN
     PERFORM @extschema@.idempotency_refuse_member('response', 'resource_id', 'a UUID');
   END IF;
   PERFORM @extschema@.idempotency_miss_member('claim', name)
@@ -3980,7 +3979,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_canonical_tokens(json, integer, bool
 -- size in memory. Here a child with more than half of the text leaves a gap, which the next round
 -- of the loop fills. The function calls itself only for the other children, so the text halves with
 -- each call. Short children never leave a gap, because a call is faster. Each level parses its text
--- again, so from the ninth level on we go by tokens.
+-- again, so below the sixteenth level we go by tokens.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_canonical_value(
   value json, depth integer, is_exact boolean)
 RETURNS text
@@ -3996,7 +3995,7 @@ DECLARE
   has_duplicate boolean;
 BEGIN
   LOOP
-    IF depth > 8 AND json_typeof(value) IN ('object', 'array') THEN
+    IF depth > 16 AND json_typeof(value) IN ('object', 'array') THEN
       canonical := @extschema@.idempotency_canonical_tokens(value, depth, is_exact);
       EXIT;
     END IF;
@@ -7040,8 +7039,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_keep_redirects(regclass, uuid, uuid)
 -- Finds the finished steps of a request that an attempt has not reached. A refusal of such an
 -- attempt says nothing about those steps, which may have charged a card, so it is not stored.
 
--- Nothing leads from a request's row to its steps, so this reads all keys of the principal. That is
--- why only an attempt that has resumed its request reports the steps that it has reached.
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_has_missed_step(keys regclass, claim jsonb, response jsonb)
 RETURNS boolean
 LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE
@@ -7053,46 +7050,78 @@ DECLARE
   home regnamespace := (SELECT relnamespace FROM pg_class WHERE oid = keys);
   principal uuid := claim ->> 'principal_id';
   id uuid := claim ->> 'key';
+  reached text[] := ARRAY(SELECT jsonb_array_elements_text(response -> 'steps'));
+  keys_of_steps text := format($query$
+    SELECT ARRAY(
+      SELECT %s.idempotency_key(VARIADIC ARRAY[$1::text, sent::text, 'step ' || name])
+      FROM unnest($2) AS sent, unnest($3) AS name)$query$, home);
   sent_keys uuid[];
+  reached_keys uuid[];
+  other_keys uuid[];
+  fingerprint bytea;
+  first_expiry timestamptz;
   actions text[];
-  missed_keys uuid[];
   has_missed boolean;
 BEGIN
+  IF reached = '{}' THEN
+    RETURN true;
+  END IF;
+
   -- A step's key is derived from the key that the client has sent, up to 20 redirects earlier.
+  -- A step has the fingerprint of its request, whose second half can differ between formats.
   EXECUTE format(
     'SELECT array_agg(%s.idempotency_key_in_chain($1, -n)) FROM generate_series(0, 20) AS n', home)
   INTO sent_keys
   USING id;
-
-  -- A step has the fingerprint of its request. The second half can differ between formats.
   EXECUTE format($query$
-    SELECT array_agg(key) FILTER (WHERE key = ANY ($3)), array_agg(DISTINCT action)
-    FROM %1$s
-    WHERE principal_id = $1
-    AND (key = ANY ($3) OR substr(request_sha256::bytea, 1, 16) = (
-      SELECT substr(request_sha256::bytea, 1, 16) FROM %1$s WHERE principal_id = $1 AND key = $2))
+    SELECT array_agg(key), (array_agg(substr(request_sha256::bytea, 1, 16) ORDER BY key <> $3))[1]
+    FROM %s
+    WHERE principal_id = $1 AND key = ANY ($2)$query$, keys)
+  INTO sent_keys, fingerprint
+  USING principal, sent_keys, id;
+  EXECUTE keys_of_steps INTO reached_keys USING principal, sent_keys, reached;
+
+  -- Nothing leads from a request's row to its steps, so we search the keys of the principal. If this
+  -- attempt has begun the request, only a concurrent retry can have added steps. Those expire after
+  -- our first step, so the index on expires_at spares us the principal's older keys.
+  IF NOT response @> '{"resumed": true}' THEN
+    EXECUTE format($query$
+      SELECT (array_agg(expires_at ORDER BY expires_at))[1] -- min() could read that whole index
+      FROM %s
+      WHERE principal_id = $1 AND key = ANY ($2)$query$, keys)
+    INTO first_expiry
+    USING principal, reached_keys;
+  END IF;
+  EXECUTE format($query$
+    SELECT array_agg(DISTINCT action)
+    FROM %s
+    WHERE principal_id = $1 AND expires_at >= $2 AND substr(request_sha256::bytea, 1, 16) = $3
     $query$, keys)
-  INTO sent_keys, actions
-  USING principal, id, sent_keys;
+  INTO actions
+  USING principal, coalesce(first_expiry, (claim ->> 'created_at')::timestamptz), fingerprint;
 
   -- A step's action ends with a space and the step's name. The route may have been renamed since,
   -- and equal requests share their fingerprint, so only the key tells whether a step is ours.
-  EXECUTE format($query$
-    SELECT array_agg(%s.idempotency_key(VARIADIC ARRAY[$1::text, sent::text, 'step ' || name]))
-    FROM unnest($2) AS sent,
-      unnest($3) AS action,
-      generate_series(1, length(action)) AS space,
-      substr(action, space + 1) AS name
-    WHERE substr(action, space, 1) = ' ' AND NOT $4 ? name$query$, home)
-  INTO missed_keys
-  USING principal, sent_keys, actions, response -> 'steps';
+  EXECUTE keys_of_steps INTO other_keys USING principal, sent_keys, ARRAY(
+    SELECT substr(action, space + 1)
+    FROM unnest(actions) AS action, generate_series(1, length(action)) AS space
+    WHERE substr(action, space, 1) = ' '
+    EXCEPT
+    SELECT unnest(reached));
 
+  -- No retry reaches a step inside of a finished step, whose key it has as its resource_id.
   EXECUTE format($query$
+    WITH finished AS MATERIALIZED (
+      SELECT key, resource_id
+      FROM %s
+      WHERE principal_id = $1 AND key = ANY ($2 || $3) AND timestamptz_gt(expires_at, $4))
     SELECT EXISTS (
-      SELECT FROM %s
-      WHERE principal_id = $1 AND key = ANY ($2) AND timestamptz_gt(expires_at, $3))$query$, keys)
+      SELECT FROM finished AS step
+      WHERE key <> ALL ($2)
+      AND NOT EXISTS (SELECT FROM finished WHERE key = step.resource_id AND key <> step.key))
+    $query$, keys)
   INTO has_missed
-  USING principal, missed_keys, (claim ->> 'created_at')::timestamptz;
+  USING principal, reached_keys, other_keys, (claim ->> 'created_at')::timestamptz;
   RETURN has_missed;
 END
 $$;

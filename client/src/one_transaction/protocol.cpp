@@ -73,7 +73,8 @@ Exchange Exchange::step(std::string_view name, BasicContext& context) {
     Steps& steps = machine_->request->steps;
     steps.admit(name);
     return Exchange(std::make_unique<Machine>(
-        machine_->request, Machine::Step{std::string(name), context.calls_, context.calls_.size(), steps.count()}));
+        machine_->request, Machine::Step{std::string(name), context.calls_, context.calls_.size(), steps.count(),
+                                         machine_->request->running_step}));
 }
 
 std::string Exchange::result(Respond end) {

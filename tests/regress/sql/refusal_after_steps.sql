@@ -18,7 +18,7 @@ FROM unnest(ARRAY[
   '{"final": true}',
   '{"has_effect": true, "steps": []}',
   '{"has_effect": true, "steps": ["reserve"]}',
-  '{"has_effect": true, "steps": ["charge item 2"]}',
+  '{"has_effect": true, "steps": ["charge item 2"], "resumed": true}',
   '{"has_effect": true, "steps": ["reserve", "charge", "item 2"]}',
   '{"has_effect": true, "steps": ["reserve", "charge item 2"]}',
   '{"has_effect": true, "steps": ["charge item 2", "mail", "reserve"]}',
@@ -34,6 +34,17 @@ UPDATE idempotency_keys SET expires_at = now() WHERE action = 'orders.create cha
 SELECT refusal(1, '{"steps": ["reserve"]}');
 -- A success is final, whatever it has reached.
 SELECT open(2), close('{"status": 201, "steps": []}', '{}');
+TRUNCATE idempotency_keys;
+-- A step inside of another counts as reached once the outer step is done.
+SELECT finish_step(5, 'check');
+SELECT idempotency_key(request(5) ->> 'user', key(5)::text, 'step outer') AS outer_key \gset
+SELECT open(5, '{"step": "inner"}'), left(close(jsonb_build_object('resource_id', :'outer_key'), '1'), 6);
+SELECT refusal(5, '{"steps": ["check"]}'), refusal(5, '{"steps": ["check", "outer"]}');
+SELECT finish_step(5, 'outer');
+SELECT refusal(5, '{"steps": ["check"]}'), refusal(5, '{"steps": ["check", "outer"]}');
+-- The id in a step's result does not make it such a step.
+SELECT open(5, '{"step": "ship"}'), left(close('{}', format('{"id": "%s"}', key(5))::bytea), 6);
+SELECT refusal(5, '{"steps": ["check", "outer"]}');
 TRUNCATE idempotency_keys;
 -- After a stored 307, the request has another key than its steps were derived from.
 SELECT open(4, jsonb_build_object('action', 'POST /old', 'attempt', key(4), 'mark_first', true), 'old'),

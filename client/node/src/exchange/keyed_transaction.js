@@ -198,7 +198,10 @@ class KeyedRequest {
     this.#ourHeaders = ourHeaders;
     if (sqlstates.length > 0) response.sqlstates = sqlstates;
     if (hasEffect || !hooks.isEmpty) response.has_effect = true;
-    if (result.status >= 400 && context.isResumed) response.steps = context.steps?.names ?? [];
+    if (result.status >= 400) {
+      response.steps = context.steps?.names ?? [];
+      response.resumed = context.isResumed;
+    }
     return { response, body, hooks };
   }
 

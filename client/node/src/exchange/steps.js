@@ -7,6 +7,7 @@ const { requestOf } = require('../http/web_request.js');
 const { asProtector } = require('./unprotected_writes.js');
 const { printable } = require('../base/log.js');
 const { Unavailable } = require('../base/retry.js');
+const { current } = require('../transaction/transaction.js');
 
 /** @typedef {import('../http/messages.js').Response} Response */
 /** @typedef {import('../transaction/transaction.js').Transaction} Transaction */
@@ -27,6 +28,8 @@ class Steps {
   #keyed;
   /** @type {Set<string>} */
   #names = new Set();
+  /** @type {Map<Transaction | undefined, string>} The key of the step that runs in a transaction. */
+  #keys = new Map();
 
   /**
    * Our response after a step was refused. The client gets it even if the handler catches the error
@@ -66,19 +69,22 @@ class Steps {
   async run(name, operation) {
     const { route, context, sealing } = this.#parts;
     this.#register(name);
+    const outerKey = this.#keys.get(current.getStore());
     /** @type {Transaction | undefined} The transaction in which the operation has started. */
     let used;
     /** @type {Buffer | undefined} */
     let result;
     /** @type {import('./keyed_transaction.js').Work} */
-    const work = async (transaction) => {
+    const work = async (transaction, claim) => {
       this.#checkNotEnded(); // another step may have been refused meanwhile
       used = transaction;
+      this.#keys.set(transaction, JSON.parse(claim).step_key);
       const hooks = context.newHooks(transaction);
       const value = await transaction.lend(operation);
       await transaction.finish();
       result = Buffer.from(JSON.stringify(value) ?? 'null');
-      return { response: { size: result.length }, body: sealing.sealStep(name, result), hooks };
+      const response = { size: result.length, resource_id: outerKey };
+      return { response, body: sealing.sealStep(name, result), hooks };
     };
     const keyed = this.#keyed.forStep(name);
     const reply = await keyed.runHandler(work).catch((error) => this.#rethrow(error, used));

@@ -51,7 +51,8 @@ const {
  * @property {boolean} [secret]
  * @property {string} [resource_id]
  * @property {boolean} [has_effect]
- * @property {string[]} [steps] those that a resumed attempt has reached
+ * @property {string[]} [steps] those that the handler has reached
+ * @property {boolean} [resumed]
  * @property {number} [size] of the body before it was sealed
  * @property {boolean} [temporary]
  * @property {boolean} [incomplete] only with own commits

@@ -85,6 +85,8 @@ class Steps[R: FrameworkResponse]:
         self._admit(name)
         log = self._log.for_step(name)
         errors_of_function: list[Exception] = []
+        outer = self._running_attempt()
+        outer_key = outer and _member_of_claim(outer, "step_key")
 
         async def operation(attempt: Attempt[bytes]) -> Facts:
             token = _running.set((self, attempt))
@@ -96,7 +98,7 @@ class Steps[R: FrameworkResponse]:
                 raise
             finally:
                 _running.reset(token)
-            return self._request.facts_of_step(name, attempt.result)
+            return self._request.facts_of_step(name, attempt.result).adding(resource_id=outer_key)
 
         transaction: KeyedTransaction[bytes]
         transaction = KeyedTransaction(self._database, runner, log, self._request, step=name)
@@ -128,9 +130,10 @@ class Steps[R: FrameworkResponse]:
         async def operation(attempt: Attempt[HandlerResponse[R]]) -> Facts:
             attempt.hooks, attempt.has_secret = outside.hooks, outside.has_secret
             facts = self._handling.finish(self._request, attempt, response)
-            if json.loads(outside.claim or "{}").get("has_steps"):  # of an earlier attempt
+            if facts.is_error:
                 facts = Facts(facts.members | {"steps": list(self._names)}, facts.body)
-            return facts.adding(has_effect=self._has_effect)
+            is_resumed = _member_of_claim(outside, "has_steps")
+            return facts.adding(has_effect=self._has_effect, resumed=is_resumed)
 
         await self._handling.runner.query(self._database.discard_open_work)
         return await self._transaction_of_request().run(operation)
@@ -182,6 +185,10 @@ class Steps[R: FrameworkResponse]:
     def _stop(self, log: RequestLog, refusal: OwnResponse) -> Stopped:
         self.refusal = self.refusal or refusal
         return Stopped(f"{log.action} could not run. The client gets the status {refusal.status}.")
+
+
+def _member_of_claim[T](attempt: Attempt[T], name: str) -> object:
+    return json.loads(attempt.claim or "{}").get(name)
 
 
 def _ends_retries(status: int) -> bool:

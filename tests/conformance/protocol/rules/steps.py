@@ -1,5 +1,6 @@
 """Handlers in steps."""
 
+from peer import Peer, secret_of_service
 from proxy import LOSE_REPLY
 from rules import rule
 from script import COUNT, GATE, HTML, RANDOM, THROW, Action
@@ -135,6 +136,27 @@ def hook_does_not_make_a_refusal_final(t: Trial) -> None:
 def refusal_between_finished_steps_is_not_final(t: Trial) -> None:
     expect_unfinished_after_refusal(t, RESERVE)
     t.expect_effects("reserve", "charge")
+
+
+@rule("steps")
+def refusal_is_not_final_after_a_step_of_a_concurrent_retry(t: Trial) -> None:
+    with t.closed_gate():
+        call = t.start(script(RESERVE, step("check", GATE), status=403, headers=PROBLEM), "/steps")
+        t.wait_at_gate()
+        Peer(t, "/steps", secret_of_service(t)).finish_step("charge", b"[]")
+    expect_fresh(call.response(), 403)
+    expect_fresh(t.post(script(RESERVE, CHARGE), "/steps"))
+    t.expect_effects("reserve")
+
+
+@rule("steps")
+def step_inside_of_a_skipped_step_counts_as_reached(t: Trial) -> None:
+    nested = step("order", RESERVE)
+    expect_fresh(t.post(script(nested, THROW), "/steps"), 500)
+    first = t.post(script(nested, status=409, headers=PROBLEM), "/steps")
+    expect_fresh(first, 409)
+    expect_replay(t.post(script(THROW), "/steps"), first)
+    t.expect_effects("reserve")
 
 
 @rule("steps")

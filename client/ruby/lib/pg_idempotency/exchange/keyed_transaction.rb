@@ -96,7 +96,7 @@ class PgIdempotency
     private
 
     def lend_to(handler, transaction, claim)
-      @resumed = claim.has_steps
+      @resumed = claim.has_steps == true
       @steps.before_first { transaction.leave }
       handler.prepare(claim: claim, steps: @steps)
       response = transaction.lend { handler.run }
@@ -173,7 +173,7 @@ class PgIdempotency
       facts, body = arguments_for(result)
       facts[:sqlstates] = transaction.sqlstates if transaction.sqlstates.any?
       if result.error?
-        facts[:steps] = @steps.names.map { |name| Request.text(name) } if @resumed
+        facts.merge!(steps: @steps.names.map { |name| Request.text(name) }, resumed: @resumed)
         transaction.undo_and_close(@store.close(claim, facts.merge(undone: true), body))
       else
         facts[:has_effect] = true if transaction.hooks.any?
