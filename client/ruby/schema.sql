@@ -7081,9 +7081,10 @@ BEGIN
   USING principal, sent_keys, id;
   EXECUTE keys_of_steps INTO reached_keys USING principal, sent_keys, reached;
 
-  -- Nothing leads from a request's row to its steps, so we search the keys of the principal. If this
-  -- attempt has begun the request, only a concurrent retry can have added steps. Those expire after
-  -- our first step, so the index on expires_at spares us the principal's older keys.
+  -- Nothing leads from a request's row to its steps, so we search the keys of the principal. All
+  -- guests share one, so that is too slow for each declined card. If this attempt has begun the
+  -- request, only a concurrent retry can have added steps, and we look for those that have followed
+  -- our first step. The index on expires_at then spares us the principal's older keys.
   IF NOT response @> '{"resumed": true}' THEN
     EXECUTE format($query$
       SELECT (array_agg(expires_at ORDER BY expires_at))[1] -- min() could read that whole index
