@@ -24,7 +24,8 @@ from harness import running_cluster
 WORKLOAD = """request responses protocol users steps drafts own_commits end_decision
     old_attempt mark_first redirects placeholder_keys lost_mark lookup resolve settle bookkeeping
     deleted_principal erase cookies deferred late_retries effects find settings fingerprint
-    arguments privileges messages sealed unfinished final_statuses""".split()
+    arguments privileges messages sealed unfinished final_statuses refusal_after_steps
+    response_limit""".split()
 # What only slow files of that folder reach.
 MORE_WORK = b"""
     SELECT idempotency_fingerprint('POST', '/', '[1.5e30, {"a": [1790000000000000001]}]');

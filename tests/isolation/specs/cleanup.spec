@@ -5,6 +5,14 @@ setup
   INSERT INTO idempotency_keys (principal_id, key, action, request_sha256, expires_at)
   SELECT '00000000-0000-7000-8000-000000000001', key(n), CASE n WHEN 2 THEN 'gate' ELSE 'orders.create' END, sha256('x'), now() - interval '1 hour' + n * interval '1 minute'
   FROM generate_series(1, 3) AS n;
+  -- In make installcheck, the last regress test has given the table to a superuser, whose triggers the cleanup refuses.
+  DO $$
+  BEGIN
+    IF (SELECT rolsuper FROM pg_class JOIN pg_roles ON pg_roles.oid = relowner WHERE pg_class.oid = 'idempotency_keys'::regclass) THEN
+      ALTER TABLE idempotency_keys OWNER TO pg_database_owner;
+    END IF;
+  END
+  $$;
   CREATE FUNCTION stop_at_gate() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS $$
   BEGIN
     PERFORM pg_advisory_xact_lock_shared(7);

@@ -66,6 +66,7 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT idempotency_with_cookies('{}', 200, NULL)$$),
   ($$SELECT idempotency_has_marker(sha256('x')), idempotency_is_comparable(sha256('x'), sha256('y'))$$),
   ($$SELECT idempotency_is_same_request(sha256('x'), sha256('y'))$$),
+  ($$SELECT idempotency_has_missed_step('idempotency_keys', jsonb_build_object('principal_id', key(1), 'key', key(1)), '{"steps": ["a"]}')$$),
   ($$SELECT idempotency_has_deferrable()$$),
   ($$SELECT idempotency_check_statement()$$),
   ($$CALL idempotency_check_deferred()$$),

@@ -36,7 +36,9 @@ def spools(t: Trial, **request: object) -> int:
 
 def test_each_body_has_the_fingerprint_that_postgresql_would_make(t: Trial) -> None:
     """PostgreSQL made the fingerprint of some keys of formats 4 and 5, which have to replay."""
-    bodies = {bytes.fromhex(vector["body"]) for vector in json.loads(VECTORS.read_text())}
+    # Since format 7, PostgreSQL marks a wide number, and a library that seals does not.
+    vectors = [vector for vector in json.loads(VECTORS.read_text()) if "in_plain_row" not in vector]
+    bodies = {bytes.fromhex(vector["body"]) for vector in vectors}
     for body in sorted(bodies | {b"", b" ", b"\t\r\n -1.0", b" true", b" false", b" null"}):
         t.key = new_key()
         expect_fresh(t.post(ORDER, "/any/own", body=body))
