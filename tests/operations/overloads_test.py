@@ -29,6 +29,7 @@ WORKLOAD = """request responses protocol users steps drafts own_commits end_deci
 # What only slow files of that folder reach.
 MORE_WORK = b"""
     SELECT idempotency_fingerprint('POST', '/', '[1.5e30, {"a": [1790000000000000001]}]');
+    SELECT idempotency_fingerprint('POST', '/', repeat('[', 20) || '1.0' || repeat(']', 20));
     SELECT open(9001), close('{"status": 201, "headers": {"ETag": "a"}}', '[1e100]');
     SELECT start(9002), finish(9002), start(9002), refuse(9003, 400);
     SELECT open(9004, '{"action": "POST /w9"}'), close('{"status": 201}', '{}');
