@@ -28,7 +28,7 @@ class Steps {
   #keyed;
   /** @type {Set<string>} */
   #names = new Set();
-  /** @type {Map<Transaction | undefined, string>} The key of the step that runs in a transaction. */
+  /** @type {Map<Transaction | undefined, string>} The key of each transaction's step. */
   #keys = new Map();
 
   /**
