@@ -366,3 +366,12 @@ std::optional<ReadJson> read_usual_json(std::string_view json) {
 }
 
 }  // namespace idempotency
+
+PG_ENTRY(idempotency_jsonb, JSONBOID, TEXTOID) {
+    const std::string_view json = pg::Arguments(fcinfo).bytes(0, "document");
+    if (const std::optional<idempotency::ReadJson> usual = idempotency::read_usual_json(json)) {
+        return usual->value;
+    }
+    const std::string terminated(json);
+    return pg::make([&] { return DirectFunctionCall1(jsonb_in, CStringGetDatum(terminated.c_str())); });
+}

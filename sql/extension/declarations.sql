@@ -52,6 +52,10 @@ CREATE FUNCTION @extschema@.idempotency_key(VARIADIC parts text[])
 RETURNS uuid
 LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_key';
 
+CREATE FUNCTION @extschema@.idempotency_jsonb(document text)
+RETURNS jsonb
+LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'idempotency_jsonb';
+
 -- Respond to an HTTP request. docs/protocol.md describes these functions.
 
 CREATE FUNCTION @extschema@.idempotency_open(

@@ -46,6 +46,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_mark(uuid, uuid, uuid, boolean) IS
 '`bookkeeping_tables`, or if `always` is true, and returns whether it has marked. Raises IK008 '
 'if the key no longer belongs to this attempt. Example: see docs/protocol.md.';
 
+COMMENT ON FUNCTION @extschema@.idempotency_jsonb(text) IS
+'Converts a text as a cast to jsonb does, but several times as fast with the extension. '
+'Example: SELECT idempotency_jsonb(''{"id": 7}'');';
+
 COMMENT ON FUNCTION @extschema@.idempotency_has_deferrable() IS
 'Whether this database may have a deferrable constraint. If not, a library can skip '
 '`idempotency_check_deferred`. Example: SELECT idempotency_has_deferrable();';

@@ -100,3 +100,8 @@ $$;
 COMMENT ON FUNCTION @extschema@.idempotency_with_response(
   text, @extschema@.idempotency_http_response) IS
 'Internal: makes the result of idempotency_open or idempotency_close from a step and a response.';
+
+CREATE FUNCTION @extschema@.idempotency_jsonb(document text)
+RETURNS jsonb
+LANGUAGE sql IMMUTABLE STRICT PARALLEL SAFE
+RETURN document::pg_catalog.jsonb;

@@ -81,7 +81,7 @@ BEGIN_AND_COMPLETE = {
         WHERE outcome = 'started'""",
     "SQL_FIND": "SELECT response_body::text FROM idempotency_begin($1, $2, 'orders.create', $3)",
     # Like the UPDATE above, it does not send the stored body back.
-    "SQL_STORE": "SELECT idempotency_complete($1, $2, 201, $3::text::jsonb) IS NULL",
+    "SQL_STORE": "SELECT idempotency_complete($1, $2, 201, idempotency_jsonb($3)) IS NULL",
 }
 STATEMENTS_OF_WAYS = {
     "SQL by hand": SQL_BY_HAND,

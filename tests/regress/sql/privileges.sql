@@ -67,7 +67,7 @@ INSERT INTO attempts (statement) VALUES
   ($$SELECT idempotency_has_marker(sha256('x')), idempotency_is_comparable(sha256('x'), sha256('y'))$$),
   ($$SELECT idempotency_is_same_request(sha256('x'), sha256('y'))$$),
   ($$SELECT idempotency_has_missed_step('idempotency_keys', jsonb_build_object('principal_id', key(1), 'key', key(1)), '{"steps": ["a"]}')$$),
-  ($$SELECT idempotency_has_deferrable()$$),
+  ($$SELECT idempotency_has_deferrable(), idempotency_jsonb('{}')$$),
   ($$SELECT idempotency_check_statement()$$),
   ($$CALL idempotency_check_deferred()$$),
   ($$CALL idempotency_check_by_name(true)$$),
