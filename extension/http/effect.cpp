@@ -70,8 +70,8 @@ bool is_in_savepoint(const StartedRow& started) {
         return true;
     }
     const std::span<const TransactionId> written(MyProc->subxids.xids, MyProc->subxidStatus.count);
-    return TransactionIdIsValid(started.xid) &&
-           std::ranges::any_of(written, [&](TransactionId xid) { return TransactionIdFollows(xid, started.xid); });
+    const auto is_newer = [&](TransactionId xid) { return TransactionIdFollowsOrEquals(xid, started.next_xid); };
+    return TransactionIdIsValid(started.next_xid) && std::ranges::any_of(written, is_newer);
 }
 
 // A savepoint gets a transaction id when it first changes a row, so a savepoint without an id has changed nothing. With

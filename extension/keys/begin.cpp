@@ -70,13 +70,37 @@ Claim outcome_of(const StoredKey& row) {
 /// By Outcome.
 constexpr std::string_view outcomes[] = {"started", "replay", "reuse", "in_progress"};
 
-}  // namespace
-
-Claim claim(const KeyTable& table, const Request& request) {
+/// If the application is killed, its session then ends within a second, and its keys are free again. Else it would first
+/// end its statement.
+void watch_client() {
     static bool is_first = true;
     if (std::exchange(is_first, false)) {
-        // If the application is killed, its session ends within a second, and its keys are free again. Else it would first end its statement.
         pg::call([] { SetConfigOption("client_connection_check_interval", "1s", PGC_USERSET, PGC_S_DYNAMIC_DEFAULT); });
+    }
+}
+
+std::int64_t microseconds_since(TimestampTz time) { return std::max<std::int64_t>(GetCurrentTimestamp() - time, 0); }
+
+}  // namespace
+
+std::optional<Claim> claim_at_once(const KeyTable& table, const Request& request) {
+    watch_client();
+    if (LockTimeout == 0) {
+        (void)settings::wait_timeout();  // so that an invalid value does not show only under load
+    }
+    const TimestampTz began = GetCurrentTimestamp();
+    const auto row = table.insert_or_find_at_once(request);
+    if (const auto* const started = std::get_if<StartedRow>(&row)) {
+        return start(table, request, *started, false, microseconds_since(began));
+    }
+    const auto* const stored = std::get_if<StoredKey>(&row);
+    const bool stays = stored != nullptr && stored->expires_at > request.called_at && !stored->is_in_steps();
+    return stays ? std::optional(outcome_of(*stored)) : std::nullopt;
+}
+
+Claim claim(const KeyTable& table, const Request& request) {
+    if (const std::optional<Claim> at_once = claim_at_once(table, request)) {
+        return *at_once;
     }
     std::optional<pg::LocalSettings> limit;
     if (LockTimeout == 0) {
@@ -87,7 +111,7 @@ Claim claim(const KeyTable& table, const Request& request) {
     bool has_steps = false;
     for (int tries = 0; tries < tries_max; ++tries) {
         if (const std::optional<StartedRow> row = table.insert(request)) {
-            return start(table, request, *row, has_steps, std::max<std::int64_t>(GetCurrentTimestamp() - began, 0));
+            return start(table, request, *row, has_steps, microseconds_since(began));
         }
         const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
         const bool is_ours =

@@ -30,6 +30,10 @@ struct Claim {
 /// @throws pg::ServerError IK001 if the wait reached its limit
 [[nodiscard]] Claim claim(const KeyTable& table, const Request& request);
 
+/// The first thing that claim() tries. It never waits, and raises none of the errors that a request can cause.
+/// @return nothing unless the key is new or completed, and nothing is in the way
+[[nodiscard]] std::optional<Claim> claim_at_once(const KeyTable& table, const Request& request);
+
 /// Fills in the times of a request that follow from called_at, from the ttl and from its key.
 /// @param ttl interval; nothing for idempotency.key_ttl
 /// @throws pg::ServerError 22023 if the ttl is not positive

@@ -38,6 +38,25 @@ struct Request {
     std::optional<Attempt> attempt = {};  ///< set only with own commits
 };
 
+/// The columns of a new row, besides those that its Request has.
+struct NewRow {
+    TimestampTz expires_at;
+    std::optional<Datum> response_status = {};
+    std::optional<Datum> response_body = {};
+    std::optional<Uuid> resource_id = {};
+};
+
+/// The columns that a request reads from the row of its key. The table's owner can allow NULL in any of them.
+struct KeyColumns {
+    bool is_completed = false;
+    std::optional<Datum> request_sha256;  ///< detoasted
+    std::optional<Datum> response_status;
+    std::optional<Datum> response_body;  ///< only if it is completed; detoasted into pg::entry_memory()
+    std::optional<Uuid> resource_id;
+    std::optional<Datum> created_at;
+    std::optional<Datum> expires_at;
+};
+
 /// The final response to a request.
 struct Response {
     std::int16_t status = 0;
@@ -66,8 +85,9 @@ struct StartedRow {
     ItemPointerData position{};  ///< the row's ctid, if `table` is valid
     TimestampTz called_at = 0;
     TimestampTz expires_at = 0;
-    CommandId next_command = 0;                ///< the command counter just after the claim; a later write raises it
-    TransactionId xid = InvalidTransactionId;  ///< the (sub)transaction that inserted the row
+    CommandId next_command = 0;  ///< the command counter just after the claim; a later write raises it
+    /// A savepoint that first writes after the claim gets this id, or a later one.
+    TransactionId next_xid = InvalidTransactionId;
     /// Whether the row is that of an attempt with own commits. Such a row was committed with Attempt::keep_until as its
     /// expiry, and gets expires_at only when its response is stored.
     bool is_attempt = false;

@@ -7,6 +7,7 @@
 #include "json/json_reader.hpp"
 #include "keys/key_statement.hpp"
 #include "keys/sealed.hpp"
+#include "keys/shortcut/shortcut.hpp"
 #include "keys/table_additions.hpp"
 #include "keys/version_check.hpp"
 #include "pg/arguments.hpp"
@@ -112,9 +113,7 @@ bool shows_new_index(const pg::ServerError& error) {
 
 bool is_true(int column) { return DatumGetBool(pg::column(column).value_or(BoolGetDatum(false))); }
 
-TimestampTz time_in(int column) {
-    return DatumGetTimestampTz(pg::column(column).value_or(TimestampTzGetDatum(DT_NOEND)));
-}
+TimestampTz time_or_infinity(std::optional<Datum> value) { return value ? DatumGetTimestampTz(*value) : DT_NOEND; }
 
 /// A column of the type text or bytea. The result is valid until the next statement.
 std::string_view bytes_in(int column) {
@@ -132,8 +131,8 @@ Oid readable_table(const char* schema) {
     });
 }
 
-/// A jsonb column, copied out of SPI's memory.
-std::optional<Datum> body_in(int column) {
+/// A column of the type jsonb or bytea, copied out of SPI's memory.
+std::optional<Datum> copy_in(int column) {
     const std::optional<Datum> value = pg::column(column);
     return value ? std::optional(pg::make([&] { return PointerGetDatum(PG_DETOAST_DATUM_COPY(*value)); }))
                  : std::nullopt;
@@ -146,6 +145,48 @@ Datum times_of(const Request& request, const Attempt& attempt) {
                              std::to_string(attempt.takeover_seconds) +
                              (attempt.case_expires ? R"(,"case_expires":true})" : "}");
     return read_usual_json(json).value().value;
+}
+
+NewRow new_row_of(const Request& request) {
+    if (!request.attempt) {
+        return {request.expires_at};
+    }
+    // A marked key stays until it gets a response or is settled, unless its claim has a limit.
+    const Attempt& attempt = *request.attempt;
+    return {attempt.marks_first && !attempt.case_expires ? DT_NOEND : attempt.keep_until,
+            Int16GetDatum(attempt.marks_first ? STATUS_MARKED : STATUS_UNMARKED), times_of(request, attempt),
+            attempt.id};
+}
+
+/// For a row that this transaction has just inserted, and that is not that of an attempt.
+StartedRow started_row_of(const Request& request) {
+    StartedRow started{.called_at = request.called_at, .expires_at = request.expires_at};
+    pg::call([&] {
+        CommandCounterIncrement();
+        started.next_command = GetCurrentCommandId(false);
+        if (IsSubTransaction()) {
+            (void)GetCurrentTransactionId();  // with Citus, the row is on another server and has caused no id here
+        }
+        started.next_xid = ReadNextTransactionId();
+    });
+    return started;
+}
+
+StoredKey stored_key_of(const KeyColumns& row, std::optional<Datum> request_sha256) {
+    const std::int16_t status = DatumGetInt16(row.response_status.value_or(Int16GetDatum(0)));
+    StoredKey found{.completed = row.is_completed,
+                    .same_request = true,
+                    .is_attempt = !row.is_completed && (status == STATUS_UNMARKED || status == STATUS_MARKED),
+                    .response = row.is_completed ? Response{status, row.response_body, row.resource_id} : Response{},
+                    .created_at = time_or_infinity(row.created_at),
+                    .expires_at = time_or_infinity(row.expires_at)};
+    if (request_sha256) {
+        const std::string_view stored = row.request_sha256.transform(pg::bytes_of).value_or("");
+        const std::string_view given = pg::bytes_of(*request_sha256);
+        found.same_request = long_numbers::is_same_request(stored, given);
+        found.has_other_secret = sealed::label_of(stored) != sealed::label_of(given);
+    }
+    return found;
 }
 
 }  // namespace
@@ -189,18 +230,17 @@ std::optional<StartedRow> KeyTable::insert_attempt(const Request& request, const
     static pg::Statement statement_with_table(sql_with_table.c_str());
     // Only a claim without a mark can commit asynchronously, for which async_claim needs its partition.
     const bool reads_table = !attempt.marks_first && OidIsValid(readable_table(schema_));
-    // A marked key stays until it gets a response or is settled, unless its claim has a limit.
-    const TimestampTz expires_at = attempt.marks_first && !attempt.case_expires ? DT_NOEND : attempt.keep_until;
+    const NewRow row = new_row_of(request);
     if (search(reads_table ? statement_with_table : statement,
                {request.principal_id,
                 request.key,
                 {TEXTOID, request.action},
                 {BYTEAOID, request.request_sha256},
                 {TIMESTAMPTZOID, TimestampTzGetDatum(request.called_at)},
-                {TIMESTAMPTZOID, TimestampTzGetDatum(expires_at)},
-                attempt.id,
-                {INT2OID, Int16GetDatum(attempt.marks_first ? STATUS_MARKED : STATUS_UNMARKED)},
-                {JSONBOID, times_of(request, attempt)}}) == 0) {
+                {TIMESTAMPTZOID, TimestampTzGetDatum(row.expires_at)},
+                row.resource_id,
+                {INT2OID, row.response_status},
+                {JSONBOID, row.response_body}}) == 0) {
         return std::nullopt;
     }
     return StartedRow{.is_attempt = true, .partition = reads_table ? DatumGetObjectId(*pg::column(1)) : InvalidOid};
@@ -248,14 +288,7 @@ std::optional<StartedRow> KeyTable::insert(const Request& request) const {
                 {TIMESTAMPTZOID, TimestampTzGetDatum(request.expires_at)}}) == 0) {
         return std::nullopt;
     }
-    const CommandId next_command = pg::call([] {
-        CommandCounterIncrement();
-        return GetCurrentCommandId(false);
-    });
-    // With Citus, the row is on another server, and this one has given the subtransaction no number yet.
-    const TransactionId xid =
-        pg::call([] { return IsSubTransaction() ? GetCurrentTransactionId() : GetCurrentTransactionIdIfAny(); });
-    StartedRow started{InvalidOid, {}, request.called_at, request.expires_at, next_command, xid};
+    StartedRow started = started_row_of(request);
     // A partition has another number, and so has a shard of Citus on its own server.
     if (OidIsValid(table) && DatumGetObjectId(*pg::column(1)) == table) {
         started.table = table;
@@ -263,6 +296,25 @@ std::optional<StartedRow> KeyTable::insert(const Request& request) const {
     }
     // While it waited for the table, sql/portable may have taken the place of the extension. Its functions do not know this key.
     (void)schema_of(function_);
+    return started;
+}
+
+std::variant<std::monostate, StartedRow, StoredKey> KeyTable::insert_or_find_at_once(const Request& request) const {
+    const shortcut::Claimed claimed = shortcut::claim(schema_, request, new_row_of(request));
+    if (const auto* const row = std::get_if<KeyColumns>(&claimed)) {
+        return stored_key_of(*row, request.request_sha256);
+    }
+    const auto* const inserted = std::get_if<shortcut::Inserted>(&claimed);
+    if (inserted == nullptr) {
+        return {};
+    }
+    if (request.attempt) {
+        return StartedRow{.is_attempt = true, .partition = inserted->table};
+    }
+    StartedRow started = started_row_of(request);
+    started.table = inserted->table;
+    started.position = inserted->position;
+    (void)schema_of(function_);  // as in insert(), because the lock may have told us of a change
     return started;
 }
 
@@ -277,20 +329,10 @@ std::optional<StoredKey> KeyTable::find(const Uuid& principal_id, const Uuid& ke
     if (search(*statement.for_key(schema_, key), {principal_id, key}, sees) == 0) {
         return std::nullopt;
     }
-    const std::int16_t status = DatumGetInt16(pg::column(3).value_or(Int16GetDatum(0)));
-    StoredKey found{is_true(1), true, false, {}, time_in(6), time_in(7)};
-    found.is_attempt = !found.completed && (status == STATUS_UNMARKED || status == STATUS_MARKED);
-    if (request_sha256) {
-        const std::string_view stored = bytes_in(2);
-        const std::string_view given = pg::bytes_of(*request_sha256);
-        found.same_request = long_numbers::is_same_request(stored, given);
-        found.has_other_secret = sealed::label_of(stored) != sealed::label_of(given);
-    }
-    if (found.completed) {
-        const std::optional<Datum> resource_id = pg::column(5);
-        found.response = {status, body_in(4), resource_id ? std::optional(pg::uuid_of(*resource_id)) : std::nullopt};
-    }
-    return found;
+    const bool is_completed = is_true(1);
+    return stored_key_of({is_completed, copy_in(2), pg::column(3), is_completed ? copy_in(4) : std::nullopt,
+                          pg::column(5).transform(pg::uuid_of), pg::column(6), pg::column(7)},
+                         request_sha256);
 }
 
 std::optional<std::string> KeyTable::fingerprint_of(const Uuid& principal_id, const Uuid& key) const {
@@ -346,11 +388,14 @@ std::optional<LockedAttempt> KeyTable::lock_attempt(const Uuid& principal_id, co
     if (search(*statement.for_key(schema_, key), {principal_id, key, attempt}) == 0) {
         return std::nullopt;
     }
-    return LockedAttempt{is_true(1), {.called_at = time_in(2), .expires_at = time_in(3), .is_attempt = true}};
+    return LockedAttempt{is_true(1), {.called_at = time_or_infinity(pg::column(2)), .expires_at = time_or_infinity(pg::column(3)), .is_attempt = true}};
 }
 
 bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, const Uuid& key,
                         const Response& response) const {
+    if (shortcut::complete(schema_, started, principal_id, key, response)) {
+        return true;
+    }
     static const std::string update =
         "UPDATE %s.idempotency_keys"
         " SET state = 'completed', response_status = $3, response_body = $4, resource_id = $5,"

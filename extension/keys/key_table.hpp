@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <variant>
 
 #include "idempotency/core/uuid.hpp"
 #include "keys/citus.hpp"
@@ -62,6 +63,10 @@ public:
     /// @return nothing if there is a row already
     /// @throws pg::ServerError IK001 if the wait for the other transaction reached its limit, 40001 if the extension was dropped meanwhile
     [[nodiscard]] std::optional<StartedRow> insert(const Request& request) const;
+
+    /// Does what insert() and then find() would, if keys/shortcut can. That needs no lock_timeout, because it never waits.
+    /// @return the new row, the completed row that is there already, or std::monostate
+    [[nodiscard]] std::variant<std::monostate, StartedRow, StoredKey> insert_or_find_at_once(const Request& request) const;
 
     /// @param request_sha256 nothing if any request with this key will do
     [[nodiscard]] std::optional<StoredKey> find(const Uuid& principal_id, const Uuid& key,

@@ -4,6 +4,7 @@
 
 #include "keys/citus.hpp"
 #include "keys/key_statement.hpp"
+#include "keys/shortcut/shortcut.hpp"
 #include "pg/as_owner.hpp"
 #include "pg/local_settings.hpp"
 #include "settings.hpp"
@@ -178,7 +179,10 @@ PG_ENTRY(idempotency_mark, BOOLOID, UUIDOID, UUIDOID, UUIDOID, BOOLOID) {
     if (!always && wrote_only_bookkeeping_tables(schema)) {
         return BoolGetDatum(false);
     }
-    mark(lock_owned_table(schema, RowExclusiveLock), principal_id, key, attempt, always);
+    const OwnedTable table = lock_owned_table(schema, RowExclusiveLock);
+    if (!shortcut::mark(table.schema, table.owner, principal_id, key, attempt)) {
+        mark(table, principal_id, key, attempt, always);
+    }
     make_mark_durable();
     return BoolGetDatum(true);
 }

@@ -18,6 +18,7 @@ struct {
     Oid principals = InvalidOid;
     bool has_changed = false;  ///< since the examination began
     std::optional<bool> is_plain;
+    std::optional<shortcut::StandardTables> standard;
 } examined;
 
 void on_table_change(Datum, Oid table) {
@@ -26,7 +27,7 @@ void on_table_change(Datum, Oid table) {
     }
 }
 
-// The functions from here to has_additions() may raise server errors.
+// The functions from here to examine() may raise server errors.
 
 /// @param tree a default or a check constraint
 bool is_our_expression(const char* tree, Relation table) {
@@ -87,40 +88,51 @@ bool was_created_by_us(Oid principals) {
            OidIsValid(get_relation_constraint_oid(principals, "made_by_pg_idempotency", true));
 }
 
-/// @return nothing if principals is locked. A replay does not use that table, so it must not wait for it here.
-std::optional<bool> are_both_plain() {
-    Relation keys = table_open(examined.keys, NoLock);
+/// Leaves is_plain empty if principals is locked. A replay does not use that table, so it must not wait for it here.
+void examine_both(Relation keys) {
     examined.principals = get_relname_relid("principals", RelationGetNamespace(keys));
-    const bool keys_are_plain = is_plain(keys, 10, examined.principals);
-    const bool has_foreign_key = keys->trigdesc != nullptr;
-    table_close(keys, NoLock);
-    if (!keys_are_plain || !has_foreign_key) {
-        return keys_are_plain;
+    const bool keys_are_plain = is_plain(keys, shortcut::column_count, examined.principals);
+    if (const bool has_foreign_key = keys->trigdesc != nullptr; !keys_are_plain || !has_foreign_key) {
+        examined.is_plain = keys_are_plain;
+    } else if (ConditionalLockRelationOid(examined.principals, AccessShareLock)) {
+        Relation principals = table_open(examined.principals, NoLock);
+        examined.standard = shortcut::find_standard_tables(keys, principals);
+        examined.is_plain = was_created_by_us(examined.principals) && is_plain(principals, 1, examined.keys);
+        table_close(principals, AccessShareLock);
     }
-    if (!ConditionalLockRelationOid(examined.principals, AccessShareLock)) {
-        return std::nullopt;
+}
+
+void examine(Oid keys) {
+    pg::call([] { AcceptInvalidationMessages(); });  // our lock does not keep an index from being added
+    if (!OidIsValid(examined.keys)) {
+        pg::call([] { CacheRegisterRelcacheCallback(on_table_change, Datum{}); });
     }
-    Relation principals = table_open(examined.principals, NoLock);
-    const bool found = was_created_by_us(examined.principals) && is_plain(principals, 1, examined.keys);
-    table_close(principals, AccessShareLock);
-    return found;
+    if (keys == examined.keys && !examined.has_changed && examined.is_plain.has_value()) {
+        return;
+    }
+    examined = {};
+    examined.keys = keys;
+    const pg::LocalSettings settings;
+    settings.fix_search_path();  // so that each function of the application is printed with its schema
+    pg::call([&] {
+        Relation table = table_open(keys, NoLock);
+        examine_both(table);
+        table_close(table, NoLock);
+    });
 }
 
 }  // namespace
 
 bool has_additions(Oid keys) {
-    pg::call([] { AcceptInvalidationMessages(); });  // our lock does not keep an index from being added
-    if (!OidIsValid(examined.keys)) {
-        pg::call([] { CacheRegisterRelcacheCallback(on_table_change, Datum{}); });
-    }
-    if (keys != examined.keys || examined.has_changed || !examined.is_plain.has_value()) {
-        examined = {};
-        examined.keys = keys;
-        const pg::LocalSettings settings;
-        settings.fix_search_path();  // so that each function of the application is printed with its schema
-        examined.is_plain = pg::call(are_both_plain);
-    }
+    examine(keys);
     return examined.has_changed || !examined.is_plain.value_or(false);
 }
+
+std::optional<shortcut::StandardTables> standard_tables(Oid keys) {
+    examine(keys);
+    return examined.has_changed ? std::nullopt : examined.standard;
+}
+
+bool tables_have_changed() noexcept { return examined.has_changed; }
 
 }  // namespace idempotency

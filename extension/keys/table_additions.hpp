@@ -2,7 +2,9 @@
 // code within our statements, and that code may need the caller's search path.
 #pragma once
 
-#include "pg/server.hpp"
+#include <optional>
+
+#include "keys/shortcut/standard_tables.hpp"
 
 namespace idempotency {
 
@@ -11,5 +13,13 @@ namespace idempotency {
 /// @param keys the table idempotency_keys, which the caller has locked
 /// @throws pg::ServerError
 [[nodiscard]] bool has_additions(Oid keys);
+
+/// The tables, if idempotency_keys has no additions and lacks nothing.
+/// @param keys must be locked
+/// @throws pg::ServerError
+[[nodiscard]] std::optional<shortcut::StandardTables> standard_tables(Oid keys);
+
+/// Whether the last answer of those functions may be out of date. PostgreSQL tells us of a change when we take a lock.
+[[nodiscard]] bool tables_have_changed() noexcept;
 
 }  // namespace idempotency
