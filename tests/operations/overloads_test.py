@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -74,14 +73,7 @@ class Observed(NamedTuple):
 
 
 def build_module(folder: str) -> str:
-    headers = run(os.environ.get("PG_CONFIG", "pg_config"), "--includedir-server").decode().strip()
-    options = ["-std=c++23", "-shared", "-fPIC", "-isystem", headers]
-    options += ["-idirafter", "extension/pg/fallback"]
-    if sys.platform == "darwin":
-        options += ["-undefined", "dynamic_lookup"]
-    module = f"{folder}/log_calls.so"
-    run(os.environ.get("CXX", "c++"), *options, "-o", module, "tests/operations/log_calls.cpp")
-    return module
+    return run("tests/support/module.sh", "tests/operations/log_calls.cpp", folder).decode().strip()
 
 
 def run_workload(conninfo: str, installation: str) -> None:

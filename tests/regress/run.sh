@@ -2,7 +2,7 @@
 # Runs the SQL tests with PostgreSQL's own programs: regress (one session), isolation (several that race), partitioned (those of regress that could
 # tell a partitioned table apart), and portable (all, with sql/portable).
 # schema runs some in a schema of their own, and random compares the installations and the versions on generated calls.
-# SERVER_SETTING=NAME=VALUE holds for the sessions of all roles.
+# SERVER_SETTING=NAME=VALUE holds for the sessions of all roles. SHORTCUT=off makes the extension write only by SQL.
 . "$(dirname "$0")/../support/lib.sh"
 
 suite=${1:?usage: tests/regress/run.sh regress|isolation|partitioned|portable|schema [TEST...], or random [REQUESTS [SEED]]}
@@ -32,14 +32,18 @@ store_the_same_statuses() {
     grep -x '422|stored|t' "$work/portable.statuses" && grep '^500|Final are .*|f$' "$work/portable.statuses"
 }
 
-start_server ${SERVER_SETTING:+-c "$SERVER_SETTING"}
+start_watched_server ${SERVER_SETTING:+-c "$SERVER_SETTING"}
 stop_autovacuum
 case $suite in
-  regress) run_tests regress/pg_regress "${regress[@]}" ;; # the first one makes the tables
+  regress)
+    run_tests regress/pg_regress "${regress[@]}" # the first one makes the tables
+    [ $# != 1 ] || test_shortcut claim mark completion
+    ;;
   isolation)
     new_database isolation migrations
     add_helpers
     run_tests isolation/pg_isolation_regress --use-existing "${isolation[@]}"
+    [ $# != 1 ] || test_shortcut claim mark completion
     ;;
   partitioned)
     new_database partitioned migrations migrations/partitioned

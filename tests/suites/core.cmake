@@ -8,6 +8,16 @@ suite(portable_http SECONDS 12 BUILDS extension orders_server conformance_tests 
 suite(schema SECONDS 13 BUILDS extension RUNS tests/regress/run.sh schema)
 suite(partitioned SECONDS 13 BUILDS extension RUNS tests/regress/run.sh partitioned)
 
+# The extension's shortcut applies where it should, does what SQL does, and harms no table under races and crashes. The
+# tests of make test also pass without it. RACE_SECONDS makes the race longer.
+suite(shortcut SECONDS 90 BUILDS extension INSTALLS @pytest @headers RUNS ${pytest} tests/shortcut)
+foreach(kind regress isolation)
+  suite(without_shortcut.${kind} SECONDS 30 BUILDS extension INSTALLS @headers
+    RUNS env SHORTCUT=off tests/regress/run.sh ${kind})
+endforeach()
+suite(without_shortcut.integration SECONDS 180 BUILDS extension integration_tests INSTALLS @headers
+  RUNS env SHORTCUT=off tests/integration/run.sh)
+
 # Both installations agree on generated calls, and replay the rows of format 2. The extension reads generated JSON as
 # PostgreSQL does, and stores JSON of any shape within a memory cap.
 suite(random SECONDS 39 BUILDS extension INSTALLS @pytest RUNS tests/regress/run.sh random)

@@ -87,6 +87,20 @@ start_server() { # [-c NAME=VALUE ...]
   conninfo=$(tests/support/cluster.sh start "$cluster" "$@")
   export PGHOST=$cluster PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
 }
+# The same, with a log that shows whether the extension has taken its shortcut. SHORTCUT=off keeps it from that.
+start_watched_server() { # [-c NAME=VALUE ...]
+  local module=''
+  [ "${SHORTCUT:-on}" = on ] || module=$(tests/support/module.sh tests/support/audit_hook.cpp "$work")
+  start_server -c log_min_messages=debug1 -c "session_preload_libraries=$module" "$@"
+}
+test_shortcut() { # WHAT...: for which the tests must have taken it, unless it is off
+  local what
+  if [ "${SHORTCUT:-on}" = on ]; then
+    for what; do test_that "a $what has taken the shortcut" grep -m 1 "has taken the shortcut for a $what" "$cluster/log"; done
+  else
+    test_nothing 'nothing has taken the shortcut' "$(grep -m 1 'has taken the shortcut' "$cluster/log")"
+  fi
+}
 # The cleanup leaves a partition to its next run if it waits 50 ms for a lock, and autovacuum can hold one on a catalog for that
 # long. So the SQL tests, which count the partitions of each run, go without it. The isolation test maintenance plays its part.
 stop_autovacuum() { sql postgres 'ALTER SYSTEM SET autovacuum = off' 'SELECT pg_reload_conf()' >/dev/null; }
