@@ -24,7 +24,7 @@ start_sanitized_server() {
     tar -x -C "$source"
   # With its own copy of libstdc++, the extension could get an operator new that the sanitizer has not replaced.
   make -s -j "$jobs" -C "$source/extension" CXX_LIBRARY=-lstdc++ INSTRUMENT='-O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer'
-  conninfo=$("$source/tests/support/cluster.sh" start "$cluster")
+  conninfo=$("$source/tests/support/cluster.sh" start "$cluster" -c wal_level=logical)
   export PGHOST=$cluster PGPORT=5432 PGUSER=postgres
   chmod 777 "$work/reports"
   # Its first allocation must not come from inside a library's bindtextdomain, which holds a lock that starting up takes too.
@@ -65,6 +65,7 @@ if want server; then
   stop_autovacuum
   test_that 'regress and isolation, server' installcheck
   test_that 'generated JSON, server' python3 tests/regress/random_json.py 10000
+  test_that 'shortcut, server' env CLUSTER="$cluster" python3 -B -m pytest tests/shortcut/{gate,random,race}_test.py
 fi
 if want client; then
   compile "$build/asan" address,undefined unit_tests idempotency-fingerprint idempotency-openapi orders_server integration_tests \

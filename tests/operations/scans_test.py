@@ -60,11 +60,14 @@ ROWS_READ = """
 RUNS_UNTIL_A_PLAN_IS_KEPT = 7
 
 
-@pytest.fixture(scope="module", params=["up", "portable"])
+@pytest.fixture(scope="module", params=["extension", "without shortcut", "portable"])
 def conninfo(request: pytest.FixtureRequest) -> Iterator[str]:
     with running_cluster("autovacuum=off") as cluster:
         server = cluster.conninfo
-        run("migrations/migrate", request.param, server)
+        run("migrations/migrate", "portable" if request.param == "portable" else "up", server)
+        if request.param == "without shortcut":
+            module = run("tests/support/module.sh", "tests/support/audit_hook.cpp", cluster.folder)
+            server += f" options=-csession_preload_libraries={module.decode().strip()}"
         run("psql", "-Xq", server, "--file", "tests/regress/helpers.sql", "--command", EXPIRE)
         yield server
 

@@ -72,3 +72,9 @@ for suite in "${suites[@]}"; do
 done
 test_that "only a claim skips the wait for the disk on PostgreSQL $version" \
   "with_$source" 'python3 -B -m pytest -p no:cacheprovider tests/operations/claim_test.py'
+echo '# without the shortcut'
+for suite in regress isolation; do
+  "with_$source" "SHORTCUT=off tests/regress/run.sh $suite" || not_ok "$suite passes without the shortcut on PostgreSQL $version"
+done
+# The services of 2.0 are left to the server of this machine, because they need git and Flask.
+test_that "the shortcut passes its tests on PostgreSQL $version" "with_$source" "python3 -B -m pytest tests/shortcut -k 'not 2_0'"

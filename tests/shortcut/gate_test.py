@@ -70,7 +70,10 @@ OTHER_PRIVILEGES: dict[str, set[str]] = {
     "REVOKE UPDATE ON idempotency_keys FROM service": {"claim", "mark"},
     """REVOKE UPDATE ON idempotency_keys FROM service;
         GRANT UPDATE (state, response_status, response_body, resource_id, expires_at)
-        ON idempotency_keys TO service""": {"claim", "mark"},
+        ON idempotency_keys TO service""": {
+        "claim",
+        "mark",
+    },
     "REVOKE UPDATE ON idempotency_keys FROM idempotency_owner": {"claim", "completion"},
     "REVOKE SELECT ON principals FROM idempotency_owner": set(),
     """REVOKE USAGE ON SCHEMA public FROM PUBLIC, idempotency_owner;

@@ -240,5 +240,5 @@ def test_services_of_2_0_race_too(
 
     race.run([lambda _: statuses.add(post(*race.next_ids()))] * 2)
 
-    assert {201, 409} <= statuses
+    assert {201, 422} <= statuses  # it has won some keys, and lost others
     assert_sound(race.database.connect("postgres"))

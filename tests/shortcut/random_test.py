@@ -96,7 +96,9 @@ class Calls:
     def complete(self) -> None:
         body = self.random.choice([None, json.dumps([self.text()])])
         resource_id = self.random.choice([None, PRINCIPAL])
-        self.run("SELECT idempotency_complete(%s, %s, 201, %s, %s)", *self.client.ids, body, resource_id)
+        self.run(
+            "SELECT idempotency_complete(%s, %s, 201, %s, %s)", *self.client.ids, body, resource_id
+        )
 
     def save_final(self) -> None:
         self.client.ids = self.some_ids()
@@ -128,7 +130,9 @@ class Calls:
 
     def mark(self) -> None:
         attempt = self.client.attempt if self.random.random() < 0.9 else None
-        self.run("SELECT idempotency_mark(%s, %s, %s, true)", *self.client.ids, attempt or PRINCIPAL)
+        self.run(
+            "SELECT idempotency_mark(%s, %s, %s, true)", *self.client.ids, attempt or PRINCIPAL
+        )
 
     def close(self) -> None:
         response = {"status": self.random.choice([201, 201, 201, 404, 500])}
@@ -164,7 +168,13 @@ class Calls:
             [self.start_transaction, self.begin, self.complete, self.end_transaction],
             [self.start_transaction, self.open, self.work, self.close, self.end_transaction],
             [self.start_transaction, self.open_step, self.close, self.end_transaction],
-            [self.open_attempt, self.start_transaction, self.mark, self.end_transaction, self.close],
+            [
+                self.open_attempt,
+                self.start_transaction,
+                self.mark,
+                self.end_transaction,
+                self.close,
+            ],
             [self.open_attempt, self.mark, self.close, self.mark],
             [self.save_final],
         ]

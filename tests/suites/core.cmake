@@ -40,7 +40,8 @@ suite(operations.settings SECONDS 30 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/settings_test.py)
 suite(operations.cases SECONDS 30 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/cases_test.py)
-suite(operations.scans SECONDS 24 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/operations/scans_test.py)
+suite(operations.scans SECONDS 36 BUILDS extension INSTALLS @pytest @headers
+  RUNS ${pytest} tests/operations/scans_test.py)
 suite(operations.plans SECONDS 49 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/operations/plans_test.py)
 suite(operations.shortcuts SECONDS 13 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/bench/shortcuts_test.py)
 

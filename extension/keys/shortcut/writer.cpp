@@ -1,8 +1,8 @@
 // The server's own routines write the heap, TOAST, every index and the WAL here, in the order of ExecInsert and
 // ExecUpdate in nodeModifyTable.c. Every function may raise a server error.
 //
-// A minor release can add a field at the end of a structure, as it did to ResultRelInfo in 2024. So the server allocates
-// each structure if it has a function for that, and the other ones get room to grow.
+// A minor release can add a field at the end of a structure, as it did to ResultRelInfo in 2024. So the server
+// allocates each structure if it has a function for that, and the other ones get room to grow.
 #include "keys/shortcut/writer.hpp"
 
 #include <algorithm>

@@ -197,6 +197,19 @@ MAY_RUN_OUT_OF_MEMORY(char*, JsonbToCString, (StringInfo out, JsonbContainer* in
 MAY_RUN_OUT_OF_MEMORY(SysScanDesc, systable_beginscan,
                       (Relation table, Oid index, bool index_ok, Snapshot snapshot, int count, ScanKey keys),
                       (table, index, index_ok, snapshot, count, keys))
+MAY_RUN_OUT_OF_MEMORY(void*, palloc0, (Size size), (size))
+MAY_RUN_OUT_OF_MEMORY(TupleTableSlot*, table_slot_create, (Relation table, List** slots), (table, slots))
+MAY_RUN_OUT_OF_MEMORY(CatalogIndexState, CatalogOpenIndexes, (Relation table), (table))
+
+// The server works for the extension's shortcut from the first of these calls to the second.
+EState* __wrap_CreateExecutorState() {
+    in_server = true;
+    return CreateExecutorState();
+}
+void __wrap_FreeExecutorState(EState* state) {
+    FreeExecutorState(state);
+    in_server = false;
+}
 
 /// The extension calls this first when the server has raised an error.
 ErrorData* __wrap_CopyErrorData() {
