@@ -149,6 +149,15 @@ def add_later_partitions(session: Session) -> None:
         )
 
 
+@pytest.fixture(scope="module", autouse=True)
+def without_shortcut(server: str) -> None:
+    """The shortcut has no plans."""
+    with psycopg.connect(server) as session:
+        folder = session.info.host
+        module = run("tests/support/module.sh", "tests/support/audit_hook.cpp", folder).decode()
+        session.execute(f"ALTER ROLE postgres SET session_preload_libraries = '{module.strip()}'")
+
+
 @pytest.fixture
 def session(database: Database) -> Session:
     """It has served two tenants already, and found nothing of the application's on the tables."""

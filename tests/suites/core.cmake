@@ -42,7 +42,8 @@ suite(operations.cases SECONDS 30 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/cases_test.py)
 suite(operations.scans SECONDS 36 BUILDS extension INSTALLS @pytest @headers
   RUNS ${pytest} tests/operations/scans_test.py)
-suite(operations.plans SECONDS 49 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/operations/plans_test.py)
+suite(operations.plans SECONDS 49 BUILDS extension INSTALLS @pytest @headers
+  RUNS ${pytest} tests/operations/plans_test.py)
 suite(operations.shortcuts SECONDS 13 BUILDS extension INSTALLS @pytest RUNS ${pytest} tests/bench/shortcuts_test.py)
 
 # Each way to install works, also beside the tables of an application, and ends with a job that has run.
