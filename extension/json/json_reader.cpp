@@ -1,377 +1,345 @@
-// A fast JSON parser that builds a tree of JsonbValue, and in the same pass prints the text that jsonb_out would print.
-// The strings of the tree point into a copy of the input. JsonbValueToJsonb() then encodes the tree, so this file does
-// not depend on the binary format of jsonb. We cannot use the fingerprint's parser here, because that parser rounds
-// numbers and sorts members in another order.
+// A JSON parser that writes jsonb, and in the same pass prints the text that jsonb_out would print. We cannot use the
+// fingerprint's parser here, because that parser rounds numbers and sorts members in another order.
+// tests/regress/random_json.py compares the bytes with those of PostgreSQL.
 //
 // Any allocation here can raise a PostgreSQL error, which is a longjmp, so no object in this file has a destructor.
 #include "json/json_reader.hpp"
 
 #include <algorithm>
-#include <charconv>
+#include <array>
 #include <cstring>
 #include <functional>
 #include <span>
 #include <utility>
 
 #include "core/json_bytes.hpp"
+#include "json/json_scanner.hpp"
+#include "json/jsonb_format.hpp"
+#include "json/numeric_format.hpp"
 
 namespace idempotency {
 namespace {
 
-// Longer input is left to jsonb_in, because this parser never checks whether the query was cancelled.
+// Longer or deeper input is left to jsonb_in, because this parser never checks whether the query was cancelled, and
+// because it copies a value once for each container around it.
 constexpr std::size_t size_max = 1 << 20;
-constexpr int depth_max = 64;
-constexpr std::ptrdiff_t number_size_max = 40;
+constexpr std::size_t depth_max = 64;
+
+/// The room for the encoded values of a text, and for the block that we write beyond them.
+///
+/// A value takes at most 6 bytes for each byte of its text and of the comma, colon or bracket before it. [1,1,1] is the
+/// worst case: a digit and its comma become an entry of 4 bytes and a numeric of 8. A container's header fits into the
+/// share of its closing bracket, and every other value leaves room for the padding after it.
+constexpr std::size_t encoded_size_max(std::size_t json_size) { return 6 * json_size + json_bytes::slack; }
+
+static_assert(encoded_size_max(size_max) <= JENTRY_OFFLENMASK, "each size, offset and count must fit into an entry");
+static_assert(size_max <= jsonb_format::Name::size_max);
 
 template <typename T>
 T* allocate(std::size_t count) {
     return static_cast<T*>(palloc(count * sizeof(T)));
 }
 
-/// Collects the items of the arrays or objects that are not closed yet. The items of the innermost one come last.
-template <typename T>
-class Stack {
+/// An element of an array, or a member of an object.
+struct Item {
+    jsonb_format::Name name;
+    jsonb_format::Value value;
+    std::span<char> printed;  ///< with the name
+};
+
+/// The items of the containers that are not closed yet. Those of the innermost container come last.
+///
+/// Each item but the open containers takes two bytes of text, so 1 MB can need 28 MB here, about as much as in
+/// jsonb_in.
+class ItemStack {
 public:
     [[nodiscard]] std::size_t size() const noexcept { return size_; }
+    [[nodiscard]] Item& top() const noexcept { return items_[size_ - 1]; }
 
-    void push(const T& item) {
-        if (size_ == capacity_) {
+    Item& push() {
+        if (size_ == capacity_) [[unlikely]] {
             capacity_ *= 2;
-            items_ = static_cast<T*>(repalloc(items_, capacity_ * sizeof(T)));
+            items_ = static_cast<Item*>(repalloc(items_, capacity_ * sizeof(Item)));
+            order_ = static_cast<const Item**>(repalloc(static_cast<void*>(order_), capacity_ * sizeof(Item*)));
         }
-        items_[size_++] = item;
+        return items_[size_++];
     }
 
     /// @return the removed items, which are valid until the next push
-    std::span<T> pop_from(std::size_t first) noexcept { return {items_ + first, std::exchange(size_, first) - first}; }
+    std::span<const Item> pop_from(std::size_t first) noexcept {
+        return {items_ + first, std::exchange(size_, first) - first};
+    }
+
+    /// @return a pointer to each of the removed items, because pointers are quicker to sort
+    [[nodiscard]] std::span<const Item*> pointers_to(std::span<const Item> removed) const noexcept {
+        std::ranges::transform(removed, order_, [](const Item& item) { return &item; });
+        return {order_, removed.size()};
+    }
+
+    void release() const {
+        pfree(items_);
+        pfree(static_cast<void*>(order_));
+    }
 
 private:
     std::size_t size_ = 0;
-    std::size_t capacity_ = 16;
-    T* items_ = allocate<T>(capacity_);
+    std::size_t capacity_ = 32;
+    Item* items_ = allocate<Item>(capacity_);
+    const Item** order_ = allocate<const Item*>(capacity_);
 };
 
-/// Reads tokens, and prints each one as jsonb_out does. A function that reads a token returns false if the input has
-/// something else there, or something that we leave to jsonb_in.
-class Scanner {
-public:
-    /// Copies the input and pads the copy with NULs, at which every loop stops. Twice the input's size is enough for
-    /// the output, because printing adds at most one space for each byte, and never makes an escape longer.
-    explicit Scanner(std::string_view json)
-        : in_(allocate<char>(json.size() + json_bytes::slack)),
-          end_(in_ + json.size()),
-          text_(allocate<char>(VARHDRSZ + 2 * json.size() + json_bytes::slack)),
-          out_(text_ + VARHDRSZ) {
-        std::memcpy(in_, json.data(), json.size());
-        std::memset(end_, 0, json_bytes::slack);
+constexpr auto by_name = [](const Item* one, const Item* other) noexcept { return one->name.is_before(other->name); };
+
+bool is_strictly_ordered(std::span<const Item*> members) noexcept {
+    return std::ranges::adjacent_find(members, std::not_fn(by_name)) == members.end();
+}
+
+/// Rearranges the printed members of an object, of which there are at least two.
+/// @param text where the first of them was printed
+/// @param scratch room for their text, and for one block more
+void print_in_order(std::span<const Item*> members, char* text, char* scratch) noexcept {
+    constexpr std::string_view separator = ", ";
+    char* end = scratch;
+    for (const Item* member : members) {
+        end = json_bytes::copy_blocks(member->printed.data(), member->printed.size(), end);
+        end = std::ranges::copy(separator, end).out;
     }
+    std::memcpy(text, scratch, end - scratch - separator.size());
+}
 
-    /// Skips white space, and returns the first byte of the next token.
-    char peek() noexcept {
-        in_ += json_bytes::skip_white_space(in_, end_) - in_;
-        return *in_;
-    }
-    [[nodiscard]] bool is_at_end() noexcept { return peek() == '\0' && in_ == end_; }
-
-    bool bracket(char expected) noexcept {
-        if (peek() != expected) {
-            return false;
-        }
-        *out_++ = *in_++;
-        return true;
-    }
-
-    /// Reads the expected comma or colon, and prints it with a space after it.
-    bool separator(char expected) noexcept {
-        if (!bracket(expected)) {
-            return false;
-        }
-        *out_++ = ' ';
-        return true;
-    }
-
-    bool word(std::string_view expected) noexcept {
-        if (std::memcmp(in_, expected.data(), expected.size()) != 0) {
-            return false;
-        }
-        print(expected);
-        in_ += expected.size();
-        return true;
-    }
-
-    /// Reads a number without an exponent. An exponent stays unread, so the next token fails and the input is left to
-    /// jsonb_in, as intended.
-    bool number(JsonbValue& result) {
-        char* const begin = in_;
-        const bool is_negative = *in_ == '-';
-        in_ += is_negative ? 1 : 0;
-        const std::string_view integer = digits();
-        if (integer.empty() || (integer.size() > 1 && integer.front() == '0')) {
-            return false;
-        }
-        std::string_view fraction;
-        if (*in_ == '.') {
-            ++in_;
-            fraction = digits();
-            if (fraction.empty()) {
-                return false;
-            }
-        }
-        const bool is_zero = integer == "0" && fraction.find_first_not_of('0') == std::string_view::npos;
-        if (in_ - begin > number_size_max || (is_negative && is_zero)) {
-            return false;  // PostgreSQL prints -0 without its sign
-        }
-        print({begin, in_});
-        result.type = jbvNumeric;
-        result.val.numeric = numeric_of(begin, fraction.empty());
-        return true;
-    }
-
-    bool string(JsonbValue& result) noexcept {
-        if (!bracket('"')) {
-            return false;
-        }
-        char* const begin = in_;
-        for (std::size_t plain = json_bytes::block_size; plain == json_bytes::block_size;) {
-            plain = json_bytes::copy_plain(in_, out_);
-            in_ += plain;
-            out_ += plain;
-        }
-        char* decoded = in_;  // decode in place, since a decoded string is never longer than its input
-        while (*in_ != '"') {
-            if (static_cast<unsigned char>(*in_) < ' ') {
-                return false;
-            }
-            if (*in_ != '\\') {
-                *out_++ = *decoded++ = *in_++;
-            } else if (!escape(decoded)) {
-                return false;
-            }
-        }
-        *out_++ = *in_++;
-        result.type = jbvString;
-        result.val.string = {static_cast<int>(decoded - begin), begin};
-        return true;
-    }
-
-    /// The end of the output that has been printed so far.
-    [[nodiscard]] char* position() const noexcept { return out_; }
-
-    [[nodiscard]] Datum text() const noexcept {
-        SET_VARSIZE(text_, out_ - text_);
-        return PointerGetDatum(text_);
-    }
-
-private:
-    void print(std::string_view bytes) noexcept { out_ = std::ranges::copy(bytes, out_).out; }
-
-    std::string_view digits() noexcept {
-        const char* const begin = in_;
-        while (json_bytes::is_digit(*in_)) {
-            ++in_;
-        }
-        return {begin, in_};
-    }
-
-    /// Converts the number that was just read, from `begin` to the current position, to a Numeric.
-    Numeric numeric_of(char* begin, bool is_integer) {
-        if (std::int64_t integer = 0; is_integer && std::from_chars(begin, in_, integer).ec == std::errc()) {
-            return int64_to_numeric(integer);
-        }
-        const char following = std::exchange(*in_, '\0');
-        const Datum number =
-            DirectFunctionCall3(numeric_in, CStringGetDatum(begin), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1));
-        *in_ = following;
-        return DatumGetNumeric(number);
-    }
-
-    bool escape(char*& decoded) noexcept {
-        constexpr std::string_view letters = "\"\\bfnrt";
-        constexpr std::string_view meanings = "\"\\\b\f\n\r\t";
-        const char letter = in_[1];
-        if (letter == 'u') {
-            return unicode_escape(decoded);
-        }
-        if (letter == '/') {
-            *out_++ = *decoded++ = '/';
-        } else if (const std::size_t found = letters.find(letter); found != std::string_view::npos) {
-            print({in_, 2});
-            *decoded++ = meanings[found];
-        } else {
-            return false;
-        }
-        in_ += 2;
-        return true;
-    }
-
-    bool unicode_escape(char*& decoded) noexcept {
-        pg_wchar code = code_unit();
-        if (is_utf16_surrogate_first(code)) {
-            const pg_wchar second = code_unit();
-            code = is_utf16_surrogate_second(second) ? surrogate_pair_to_codepoint(code, second) : 0;
-        }
-        const bool is_printed_as_escape = code < ' ' || code == '"' || code == '\\';
-        if (is_printed_as_escape || is_utf16_surrogate_second(code) || GetDatabaseEncoding() != PG_UTF8) {
-            return false;
-        }
-        const char* const begin = decoded;
-        decoded = json_bytes::write_utf8(code, decoded);
-        print({begin, decoded});
-        return true;
-    }
-
-    /// @return the number in an escape such as \u00e9, or 0 if the input does not continue with such an escape
-    pg_wchar code_unit() noexcept {
-        constexpr int size = 6;
-        std::uint16_t code = 0;
-        if (in_[0] != '\\' || in_[1] != 'u' || std::from_chars(in_ + 2, in_ + size, code, 16).ptr != in_ + size) {
-            return 0;
-        }
-        in_ += size;
-        return code;
-    }
-
-    char* in_;
-    char* end_;
-    char* text_;
-    char* out_;
+/// An array or an object that is not closed yet.
+struct OpenContainer {
+    char closing_bracket;
+    std::size_t first_item;  ///< in the ItemStack, where the container's own item lies just below
+    char* first_value;       ///< where the encoded values of its items begin
 };
 
-struct Member {
-    JsonbPair pair;
-    std::span<char> printed;
-};
+enum class Wanted : std::uint8_t { value, value_and_text };
 
-/// The order of the members in jsonb.
-bool is_before(const Member& one, const Member& other) noexcept {
-    const auto& a = one.pair.key.val.string;
-    const auto& b = other.pair.key.val.string;
-    return a.len != b.len ? a.len < b.len : std::memcmp(a.val, b.val, a.len) < 0;
-}
-
-bool is_strictly_ordered(std::span<const Member> members) noexcept {
-    return std::ranges::adjacent_find(members, std::not_fn(is_before)) == members.end();
-}
-
-/// Sorts the members of one object into the order of jsonb, and rearranges their printed text to match.
-void sort(std::span<Member> members) {
-    char* const text = members.front().printed.data();
-    const std::size_t size = std::to_address(members.back().printed.end()) - text;
-    char* const before = allocate<char>(size);
-    std::memcpy(before, text, size);
-    std::ranges::sort(members, is_before);
-    char* out = text;
-    for (const Member& member : members) {
-        if (out != text) {
-            *out++ = ',';
-            *out++ = ' ';
-        }
-        out = std::copy_n(before + (member.printed.data() - text), member.printed.size(), out);
-    }
-    pfree(before);
-}
-
-/// A recursive descent parser on top of Scanner. Its private functions return false if the input is invalid or unusual,
-/// and document() then returns nothing, so that the caller falls back to jsonb_in.
+/// A parser on top of JsonScanner. Its private functions return false if the input is invalid or unusual.
+///
+/// The entries of a container come before its values, and the members of an object are sorted, so we can write a
+/// container only when it closes. Until then its strings wait in the scanner's input, and its other values on a stack.
+/// There are two such stacks, and the levels of nesting use them in turn. So a container is written from one stack
+/// straight onto the other one, and the outermost container ends up at the bottom of the stack that we return.
 class Reader {
 public:
-    explicit Reader(std::string_view json) : scanner_(json) {}
+    Reader(std::string_view json, Wanted wanted, std::span<OpenContainer, depth_max> containers)
+        : input_(allocate<char>(JsonScanner::input_size(json.size()))),
+          text_(allocate<char>(VARHDRSZ + JsonScanner::output_size(json.size()))),
+          jsonb_(allocate<char>(VARHDRSZ + encoded_size_max(json.size()))),
+          second_stack_(allocate<char>(encoded_size_max(json.size()))),
+          top_(jsonb_ + VARHDRSZ),
+          other_top_(second_stack_),
+          scanner_(json, input_, text_ + VARHDRSZ),
+          containers_(containers),
+          wanted_(wanted) {}
 
-    std::optional<ReadJson> document() {
-        const bool is_container = scanner_.peek() == '{' || scanner_.peek() == '[';
-        JsonbValue root;
-        if (!is_container || !value(root, 0) || !scanner_.is_at_end()) {
-            return std::nullopt;
+    /// Frees all memory that is not part of the result, so it can be called only once.
+    std::optional<ReadJson> read() {
+        std::optional<ReadJson> result;
+        if (document()) {
+            const std::size_t size = VARHDRSZ + items_.top().value.size();
+            SET_VARSIZE(jsonb_, size);
+            SET_VARSIZE(text_, scanner_.printed_end() - text_);
+            result = {PointerGetDatum(repalloc(jsonb_, size)), PointerGetDatum(text_)};
+        } else {
+            pfree(jsonb_);
+            pfree(text_);
         }
-        return ReadJson{JsonbPGetDatum(JsonbValueToJsonb(&root)), scanner_.text()};
+        pfree(input_);
+        pfree(second_stack_);
+        items_.release();
+        return result;
     }
 
 private:
-    // NOLINTBEGIN(misc-no-recursion): at most depth_max levels
-    bool value(JsonbValue& result, int depth) {
-        switch (const char first = scanner_.peek()) {
-            case '{':
-                return depth < depth_max && object(result, depth + 1);
-            case '[':
-                return depth < depth_max && array(result, depth + 1);
+    /// Each round reads one item, and closes the containers that end after it.
+    bool document() {
+        if (!is_opening_bracket(scanner_.peek())) {
+            return false;
+        }
+        for (bool has_name = false;; has_name = innermost().closing_bracket == '}') {
+            Item& item = items_.push();
+            item.printed = {scanner_.printed_end(), 0};
+            if (has_name && !name(item)) {
+                return false;
+            }
+            if (const char first = scanner_.peek(); is_opening_bracket(first)) {
+                if (!open(first)) {
+                    return false;
+                }
+                if (scanner_.peek() != innermost().closing_bracket) {
+                    continue;
+                }
+            } else if (!scalar(first, item)) {
+                return false;
+            }
+            while (!scanner_.separator(',')) {
+                if (!close()) {
+                    return false;
+                }
+                if (depth_ == 0) {
+                    return scanner_.is_at_end();
+                }
+            }
+        }
+    }
+
+    static bool is_opening_bracket(char c) noexcept { return c == '{' || c == '['; }
+
+    [[nodiscard]] const OpenContainer& innermost() const noexcept { return containers_[depth_ - 1]; }
+
+    bool name(Item& item) noexcept {
+        const std::optional<std::string_view> text = scanner_.string();
+        if (!text) {
+            return false;
+        }
+        item.name = jsonb_format::Name(*text);
+        return scanner_.separator(':');
+    }
+
+    bool scalar(char first, Item& item) noexcept {
+        switch (first) {
             case '"':
-                return scanner_.string(result);
+                return string(item);
             case 't':
+                return word("true", JENTRY_ISBOOL_TRUE, item);
             case 'f':
-                result.type = jbvBool;
-                result.val.boolean = first == 't';
-                return scanner_.word(result.val.boolean ? "true" : "false");
+                return word("false", JENTRY_ISBOOL_FALSE, item);
             case 'n':
-                result.type = jbvNull;
-                return scanner_.word("null");
+                return word("null", JENTRY_ISNULL, item);
             default:
-                return scanner_.number(result);
+                return number(item);
         }
     }
 
-    bool array(JsonbValue& result, int depth) {
-        const std::size_t first = elements_.size();
-        scanner_.bracket('[');
-        for (bool has_more = scanner_.peek() != ']'; has_more; has_more = scanner_.separator(',')) {
-            JsonbValue element;
-            if (!value(element, depth)) {
-                return false;
-            }
-            elements_.push(element);
+    bool string(Item& item) noexcept {
+        const std::optional<std::string_view> text = scanner_.string();
+        if (text) {
+            finish(item, jsonb_format::string_value(*text));
         }
-        const std::span<JsonbValue> elements = elements_.pop_from(first);
-        result.type = jbvArray;
-        result.val.array = {static_cast<int>(elements.size()), allocate<JsonbValue>(elements.size()), false};
-        std::ranges::copy(elements, result.val.array.elems);
-        return scanner_.bracket(']');
+        return text.has_value();
     }
 
-    bool object(JsonbValue& result, int depth) {
-        const std::size_t first = members_.size();
-        scanner_.bracket('{');
-        for (bool has_more = scanner_.peek() != '}'; has_more; has_more = scanner_.separator(',')) {
-            char* const begin = scanner_.position();
-            JsonbPair pair;
-            if (!scanner_.string(pair.key) || !scanner_.separator(':') || !value(pair.value, depth)) {
-                return false;
-            }
-            members_.push({pair, {begin, scanner_.position()}});
+    bool word(std::string_view expected, JEntry type, Item& item) noexcept {
+        const bool is_found = scanner_.word(expected);
+        if (is_found) {
+            finish(item, keep(type, 0));
         }
-        const std::span<Member> members = members_.pop_from(first);
+        return is_found;
+    }
+
+    bool number(Item& item) noexcept {
+        const std::optional<numeric_format::Decimal> decimal = scanner_.number();
+        if (decimal) {
+            finish(item, keep(JENTRY_ISNUMERIC, numeric_format::write(*decimal, top_)));
+        }
+        return decimal.has_value();
+    }
+
+    bool open(char bracket) noexcept {
+        if (depth_ == depth_max) {
+            return false;
+        }
+        std::swap(top_, other_top_);
+        containers_[depth_++] = {bracket == '{' ? '}' : ']', items_.size(), top_};
+        return scanner_.delimiter(bracket);
+    }
+
+    bool close() noexcept {
+        const OpenContainer& container = containers_[--depth_];
+        if (!scanner_.delimiter(container.closing_bracket)) {
+            return false;
+        }
+        // Back to the parent's stack. The values that we pop from the other one stay intact while we copy them.
+        top_ = other_top_;
+        other_top_ = container.first_value;
+        const std::span<const Item> items = items_.pop_from(container.first_item);
+        const std::optional<std::uint32_t> size =
+            container.closing_bracket == '}' ? write_object(items) : write_array(items);
+        if (size) {
+            finish(items_.top(), keep(JENTRY_ISCONTAINER, *size));
+        }
+        return size.has_value();
+    }
+
+    /// @return the size of the array, which it has written at top_
+    [[nodiscard]] std::uint32_t write_array(std::span<const Item> elements) const noexcept {
+        auto writer = jsonb_format::ContainerWriter::for_array(top_, elements.size());
+        for (const Item& element : elements) {
+            writer.add(element.value);
+        }
+        return writer.size();
+    }
+
+    /// @return the size of the object, which it has written at top_, or nothing if the object has a duplicate name
+    [[nodiscard]] std::optional<std::uint32_t> write_object(std::span<const Item> as_read) const noexcept {
+        const std::span<const Item*> members = items_.pointers_to(as_read);
         if (!is_strictly_ordered(members)) {
-            sort(members);
+            std::ranges::sort(members, by_name);
             if (!is_strictly_ordered(members)) {
-                return false;  // the object has a duplicate name
+                return std::nullopt;
+            }
+            if (wanted_ == Wanted::value_and_text) {
+                // The stack has 6 bytes left for each byte of the object's text, and the printed form needs only 2.
+                print_in_order(members, as_read.front().printed.data(), top_);
             }
         }
-        result.type = jbvObject;
-        result.val.object = {static_cast<int>(members.size()), allocate<JsonbPair>(members.size())};
-        std::ranges::transform(members, result.val.object.pairs, &Member::pair);
-        return scanner_.bracket('}');
+        auto writer = jsonb_format::ContainerWriter::for_object(top_, members.size());
+        for (const Item* member : members) {
+            writer.add(member->name.value());
+        }
+        for (const Item* member : members) {
+            writer.add(member->value);
+        }
+        return writer.size();
     }
-    // NOLINTEND(misc-no-recursion)
 
-    Scanner scanner_;
-    Stack<JsonbValue> elements_;
-    Stack<Member> members_;
+    /// Pushes the value that was just written at top_.
+    jsonb_format::Value keep(JEntry type, std::uint32_t size) noexcept {
+        return {std::exchange(top_, top_ + INTALIGN(size)), type | size};
+    }
+
+    /// Completes an item whose last token was just read.
+    void finish(Item& item, jsonb_format::Value value) const noexcept {
+        item.value = value;
+        item.printed = {item.printed.data(), scanner_.printed_end()};
+    }
+
+    char* input_;
+    char* text_;
+    char* jsonb_;  ///< a varlena header, and then the first stack
+    char* second_stack_;
+    char* top_;        ///< of the innermost container's stack, aligned to 4 bytes
+    char* other_top_;  ///< of its parent's stack
+    JsonScanner scanner_;
+    ItemStack items_;
+    std::span<OpenContainer, depth_max> containers_;
+    std::size_t depth_ = 0;
+    Wanted wanted_;
 };
 
-}  // namespace
+/// A write through a char pointer could change any object in memory, so the compiler would load the reader's state anew
+/// after each one. That state can stay in registers only if all calls are inlined, and the reader contains no array.
+[[gnu::flatten]] std::optional<ReadJson> run_reader(std::string_view json, Wanted wanted) {
+    std::array<OpenContainer, depth_max> containers;  // NOLINT(*-member-init): each is set when it opens
+    return Reader(json, wanted, containers).read();
+}
 
-std::optional<ReadJson> read_usual_json(std::string_view json) {
+std::optional<ReadJson> read_if_usual(std::string_view json, Wanted wanted) {
     if (json.empty() || json.size() > size_max) {
         return std::nullopt;
     }
-    return pg::make([&] { return Reader(json).document(); });
+    return pg::make([&] { return run_reader(json, wanted); });
+}
+
+}  // namespace
+
+std::optional<ReadJson> read_usual_json(std::string_view json) { return read_if_usual(json, Wanted::value_and_text); }
+
+std::optional<Datum> jsonb_of_usual_json(std::string_view json) {
+    return read_if_usual(json, Wanted::value).transform([](const ReadJson& read) { return read.value; });
 }
 
 }  // namespace idempotency
-
-PG_ENTRY(idempotency_jsonb, JSONBOID, TEXTOID) {
-    const std::string_view json = pg::Arguments(fcinfo).bytes(0, "document");
-    if (const std::optional<idempotency::ReadJson> usual = idempotency::read_usual_json(json)) {
-        return usual->value;
-    }
-    const std::string terminated(json);
-    return pg::make([&] { return DirectFunctionCall1(jsonb_in, CStringGetDatum(terminated.c_str())); });
-}

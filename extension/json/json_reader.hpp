@@ -13,10 +13,13 @@ struct ReadJson {
     Datum text;   ///< text, the same bytes as from jsonb_out
 };
 
-/// Does the work of jsonb_in and jsonb_out, in about a third of their time.
+/// Does the work of jsonb_in and jsonb_out, several times as fast.
 /// @param json a JSON text in the encoding of the database
 /// @return nothing if the text is invalid or unusual: for example, if it is a scalar, has an exponent or a duplicate
 ///   member, or is longer than 1 MB. The caller then uses jsonb_in.
 [[nodiscard]] std::optional<ReadJson> read_usual_json(std::string_view json);
+
+/// Like read_usual_json(), for a caller that does not need the text.
+[[nodiscard]] std::optional<Datum> jsonb_of_usual_json(std::string_view json);
 
 }  // namespace idempotency
