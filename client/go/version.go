@@ -15,7 +15,8 @@ const (
 func findFunction(name string) string {
 	names := "'{" + name + ",idempotency_version,idempotency_begin}'::name[]"
 	return `
-		SELECT proname::text AS function, pronamespace::regnamespace::text AS schema
+		SELECT proname::text AS function, pronamespace::regnamespace::text AS schema,
+			probin IS NOT NULL AS is_compiled
 		FROM pg_catalog.pg_proc
 		WHERE proname = ANY (` + names + `)
 		ORDER BY pg_catalog.array_position(` + names + `, proname),

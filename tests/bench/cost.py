@@ -128,6 +128,18 @@ class Trial:
         print(f"ok {name}" if is_true else f"not ok {name}, but {found}", flush=True)
         self.has_failed |= not is_true
 
+    def check_json_arguments(self) -> None:
+        """Needs services that have not had a key yet, because they prepare their statements."""
+        is_faster = self._installation == "extension"
+        claim = f"JSON goes through {'idempotency_jsonb' if is_faster else 'a cast'}"
+        first_cases = {(case.library, case.way): case for case in reversed(self._services)}
+        for case in first_cases.values():
+            if case.library in ("libpq", "libpqxx"):
+                continue
+            calls = self._services[case].protocol_calls(f"/{case.mode}/typical")
+            uses = {b"idempotency_jsonb(" in call for call in calls}
+            self._report(case, claim, uses == {is_faster}, f"it has sent {calls}")
+
     def check_round_trips(self, situation: str, field: str) -> None:
         for case, service in self._services.items():
             expected = getattr(case.trips, field)
@@ -217,6 +229,7 @@ def passes(server: Server, installation: str, cases: list[Case], watches: bool) 
         }
         services = {case: running[case.library, case.way] for case in cases}
         trial = Trial(installation, database, services)
+        trial.check_json_arguments()
         trial.check_round_trips("without a key", "without_key")
         trial.check_round_trips("with a key", "with_key")
         trial.check_waits_for_disk(server)

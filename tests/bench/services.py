@@ -161,6 +161,13 @@ class Service:
         with self.connect() as connection:
             connection.ask(load.request(path, workload.USERS[0], key))
 
+    def protocol_calls(self, path: str) -> list[bytes]:
+        """The texts with which a request calls idempotency_open and idempotency_close."""
+        assert self.proxy
+        self.proxy.watch()
+        self.send(path, has_key=True)
+        return re.findall(rb"idempotency_(?:open|close)\([^\0]*", b"".join(self.proxy.sent))
+
     def count_round_trips(self, path: str, has_key: bool) -> int:
         """Uses a warm request, because the first one also connects and prepares statements."""
         assert self.proxy

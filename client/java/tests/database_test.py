@@ -141,6 +141,14 @@ def test_each_tenant_has_its_own_keys(t: Trial) -> None:
     expect_replay(t.post(script(), OWN, headers=[("Tenant", empty_tenant)]), first)
 
 
+def test_only_the_extension_reads_arguments_with_its_own_function(t: Trial) -> None:
+    expect_fresh(t.post(script(), OWN))
+    is_extension = t.value("SELECT EXISTS (SELECT FROM pg_extension WHERE extname ~ 'idempotency')")
+    uses_function = t.value("""SELECT bool_and(query ~ 'idempotency_jsonb') FROM pg_stat_activity
+        WHERE query ~ 'idempotency_close' AND pid <> pg_backend_pid()""")
+    assert uses_function is is_extension
+
+
 def test_crash_of_another_process_costs_one_wait(service: Service, t: Trial) -> None:
     claim_in_another_process(t)
     other_key, t.key = t.key, new_key()

@@ -78,16 +78,22 @@ const NO_PRIVILEGE = '42501';
 const NO_TABLE = 'IK005';
 const NOT_CLOSED = 'IK002';
 
-/** @param {string} schema quoted */
-const textsFor = (schema) => ({
-  mark: `${schema}.idempotency_mark`,
-  open: `SELECT ${REPLY}, pg_catalog.pg_backend_pid() FROM ${schema}.idempotency_open($1, $2)`,
-  close: `SELECT ${REPLY} FROM ${schema}.idempotency_close($1, $2, $3)`,
-  settings: `SELECT 1000 * extract(epoch FROM coalesce(
-      nullif(current_setting('lock_timeout')::interval, '0'),
-      ${schema}.idempotency_setting('wait_timeout')::interval)),
-    ${schema}.idempotency_setting('error_url')`,
-});
+/** @param {import('../postgres/installation.js').Found} installation */
+function textsFor({ schema, isCompiled }) {
+  // In the SQL-only installation, idempotency_jsonb is just a cast that takes longer to plan.
+  const jsonb = (/** @type {string} */ parameter) =>
+    isCompiled ? `${schema}.idempotency_jsonb(${parameter})` : parameter;
+  return {
+    mark: `${schema}.idempotency_mark`,
+    open: `SELECT ${REPLY}, pg_catalog.pg_backend_pid()
+      FROM ${schema}.idempotency_open(${jsonb('$1')}, $2)`,
+    close: `SELECT ${REPLY} FROM ${schema}.idempotency_close($1, ${jsonb('$2')}, $3)`,
+    settings: `SELECT 1000 * extract(epoch FROM coalesce(
+        nullif(current_setting('lock_timeout')::interval, '0'),
+        ${schema}.idempotency_setting('wait_timeout')::interval)),
+      ${schema}.idempotency_setting('error_url')`,
+  };
+}
 
 /**
  * In Node, each character of a header is a byte. A plain row from another language has UTF-8 as it
@@ -296,7 +302,7 @@ class Store {
     this.#schema = found.schema;
     // If the role may not use that schema, the server says so here.
     await checkVersion(connection, found);
-    const texts = textsFor(found.schema);
+    const texts = textsFor(found);
     const [[waitTimeout, errorUrl]] = await connection.run([{ text: texts.settings }]);
     this.waitTimeout = Number(waitTimeout);
     this.errorUrl = errorUrl;

@@ -11,11 +11,12 @@ const { logError } = require('../base/log.js');
  * @property {string} schema quoted
  * @property {boolean} isUsable whether the role may use that schema
  * @property {string} role quoted
+ * @property {boolean} isCompiled whether it is one of the extension's functions in C++
  */
 
 const FIND_FUNCTION = `SELECT proname, pronamespace::regnamespace,
     pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable,
-    pg_catalog.quote_ident(current_user)
+    pg_catalog.quote_ident(current_user), probin IS NOT NULL
   FROM pg_catalog.pg_proc
   WHERE proname = ANY ($1::name[])
   ORDER BY pg_catalog.array_position($1::name[], proname),
@@ -53,9 +54,16 @@ class MissingGrant extends Error {
  */
 async function findFunction(connection, names) {
   const values = [`{${names.join()}}`];
-  const [[name, schema, usable, role]] = await connection.run([{ text: FIND_FUNCTION, values }]);
+  const [row] = await connection.run([{ text: FIND_FUNCTION, values }]);
+  const [name, schema, usable, role, compiled] = row;
   if (!name) return undefined;
-  return { name, schema: String(schema), isUsable: usable === 't', role: String(role) };
+  return {
+    name,
+    schema: String(schema),
+    isUsable: usable === 't',
+    role: String(role),
+    isCompiled: compiled === 't',
+  };
 }
 
 /**

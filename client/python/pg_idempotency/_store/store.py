@@ -23,7 +23,7 @@ OTHER_SECRET = "other_secret"  # the reason of a 409 for a key that we cannot re
 FIND_SCHEMA = """
 SELECT CAST(CAST(pronamespace AS pg_catalog.regnamespace) AS text) AS schema,
   pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable,
-  pg_catalog.quote_ident(current_user)
+  pg_catalog.quote_ident(current_user), probin IS NOT NULL AS is_extension
 FROM pg_catalog.pg_proc
 WHERE proname IN ('idempotency_open', 'idempotency_version')
 ORDER BY proname = 'idempotency_open' DESC, is_usable DESC,
@@ -46,16 +46,13 @@ RESULT = "pg_catalog.convert_to(CAST(%s AS text), 'UTF8')"
 OPEN = f"""
 SELECT next, status, {RESULT % "headers"}, body, {RESULT % "claim"},
   CASE WHEN next = 'run' THEN {{schema}}.idempotency_has_deferrable() ELSE false END
-FROM {{schema}}.idempotency_open(
-  CAST({ARGUMENT % "request"} AS jsonb), CAST({ARGUMENT % "previous"} AS json))"""
+FROM {{schema}}.idempotency_open({{request}}, CAST({ARGUMENT % "previous"} AS json))"""
 CLAIM = f"""
 SELECT next, status, {RESULT % "headers"}, body, {RESULT % "claim"}
-FROM {{schema}}.idempotency_open(CAST({ARGUMENT % "request"} AS jsonb))"""
+FROM {{schema}}.idempotency_open({{request}})"""
 CLOSE = f"""
 SELECT next, status, {RESULT % "headers"}, body
-FROM {{schema}}.idempotency_close(
-  CAST({ARGUMENT % "claim"} AS json), CAST({ARGUMENT % "response"} AS jsonb),
-  {{body}})"""
+FROM {{schema}}.idempotency_close(CAST({ARGUMENT % "claim"} AS json), {{response}}, {{body}})"""
 BODY = "CAST(:body AS bytea)"
 # An argument is evaluated before the call, so the setting needs no statement of its own.
 BODY_AFTER_LOCK_TIMEOUT = f"""CASE
@@ -165,6 +162,7 @@ class Store:
         self._how_to_install = how_to_install
         self._functions: Functions | None = None
         self._last_schema = ""  # another request can make us forget the functions at any time
+        self._is_extension = False
         self._role = ""  # that has looked for them, quoted. A failed transaction cannot tell us.
         self.wait_timeout = 10.0  # seconds that a concurrent retry waits in the server
         self.error_url = "about:blank"
@@ -174,7 +172,7 @@ class Store:
     def open(self, query: Query, request: Members, previous: str | None) -> Reply:
         with self._needing_installation():
             functions = self._found_functions(query)
-            statement = OPEN.format(schema=functions.schema)
+            statement = OPEN.format(schema=functions.schema, request=self._as_jsonb("request"))
             values = {"request": _argument(request), "previous": previous and _argument(previous)}
             reply = _reply_of(*query(statement, values)[0])
         return dataclasses.replace(reply, checks=functions.checks)
@@ -182,7 +180,8 @@ class Store:
     def claim(self, query: Query, request: Members) -> Reply:
         """Opens a request with own commits."""
         with self._needing_installation():
-            statement = CLAIM.format(schema=self._found_functions(query).schema)
+            schema = self._found_functions(query).schema
+            statement = CLAIM.format(schema=schema, request=self._as_jsonb("request"))
             return _reply_of(*query(statement, {"request": _argument(request)})[0])
 
     def marks_of(self, claim: str) -> Marks:
@@ -198,7 +197,8 @@ class Store:
     def close(self, query: Query, claim: str, facts: Facts, limits_locks: bool = False) -> Reply:
         """With limits_locks, a wait for a lock fails after wait_timeout."""
         body = BODY_AFTER_LOCK_TIMEOUT.format(1000 * self.wait_timeout) if limits_locks else BODY
-        statement = CLOSE.format(schema=self._last_schema, body=body)
+        response = self._as_jsonb("response")
+        statement = CLOSE.format(schema=self._last_schema, response=response, body=body)
         values = {
             "claim": _argument(claim),
             "response": _argument(facts.members),
@@ -211,6 +211,12 @@ class Store:
                 raise Doomed(REDIRECT_AFTER_WRITE) from error
             self._check_grant(error)
             raise
+
+    def _as_jsonb(self, parameter: str) -> str:
+        """The SQL-only idempotency_jsonb is just a cast that takes longer to plan."""
+        if self._is_extension:
+            return f"{self._last_schema}.idempotency_jsonb({ARGUMENT % parameter})"
+        return f"CAST({ARGUMENT % parameter} AS jsonb)"
 
     @contextlib.contextmanager
     def _needing_installation(self) -> Iterator[None]:
@@ -240,7 +246,7 @@ class Store:
             return functions
         if not (found := query(FIND_SCHEMA, {})):
             raise self._needs_update(MISSING)
-        ((schema, _, self._role),) = found
+        ((schema, _, self._role, self._is_extension),) = found
         self._last_schema = schema
         version = _version_in(query, schema)  # fails if the role may not use the schema
         if _is_too_old(version):

@@ -19,9 +19,12 @@ def old_database(t: Trial) -> Iterator[None]:
     definition = t.value("SELECT pg_get_functiondef('idempotency_version'::regproc)")
     t.execute(f"""CREATE OR REPLACE FUNCTION idempotency_version() RETURNS text
             LANGUAGE sql STABLE AS $$SELECT '{OLD_VERSION}'$$""")
+    # That version lacks this function, so a call before the check would hide the remedy.
+    t.execute("ALTER FUNCTION idempotency_jsonb RENAME TO idempotency_hidden")
     try:
         yield
     finally:
+        t.execute("ALTER FUNCTION idempotency_hidden RENAME TO idempotency_jsonb")
         t.execute(definition)
 
 

@@ -31,6 +31,11 @@ class PgIdempotency
         pronamespace::regnamespace::text = 'idempotency' DESC
       LIMIT 1
     SQL
+    IS_EXTENSION = <<~SQL.freeze
+      SELECT (probin IS NOT NULL)::text
+      FROM pg_catalog.pg_proc
+      WHERE proname = 'idempotency_open' AND pronamespace = $1::text::regnamespace
+    SQL
     REPLY = 'SELECT next, status::text, headers::text, body, claim::text'.freeze
     FIRST_USE = Mutex.new
 
@@ -117,10 +122,11 @@ class PgIdempotency
 
     def initialize(driver, schema)
       @schema = schema
-      @open_text = open_text_with([]).freeze
-      @close_text = "#{REPLY} FROM #{schema}.idempotency_close($1, $2, $3)".freeze
-      @mark_with_parameters = "SELECT #{schema}.idempotency_mark($1, $2, $3, false)".freeze
       check_version(driver)
+      @is_extension = driver.value(IS_EXTENSION, schema) == 'true'
+      @open_text = open_text_with([]).freeze
+      @close_text = "#{REPLY} FROM #{schema}.idempotency_close($1, #{jsonb('$2')}, $3)".freeze
+      @mark_with_parameters = "SELECT #{schema}.idempotency_mark($1, $2, $3, false)".freeze
       @turns = Turns.new(driver.value(<<~SQL).to_f)
         SELECT extract(epoch FROM coalesce(
           nullif(pg_catalog.current_setting('lock_timeout')::interval, '0'),
@@ -181,8 +187,11 @@ class PgIdempotency
     private
 
     def open_text_with(columns)
-      "#{[REPLY, *columns].join(', ')} FROM #{@schema}.idempotency_open($1, $2)"
+      "#{[REPLY, *columns].join(', ')} FROM #{@schema}.idempotency_open(#{jsonb('$1')}, $2)"
     end
+
+    # In the SQL-only installation, idempotency_jsonb is just a cast that takes longer to plan.
+    def jsonb(parameter) = @is_extension ? "#{@schema}.idempotency_jsonb(#{parameter})" : parameter
 
     def check_version(driver)
       version = driver.value("SELECT #{@schema}.idempotency_version()")

@@ -13,7 +13,7 @@ final class Installation {
       """
       SELECT proname::text AS function, pronamespace::regnamespace::text AS schema,
         pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable,
-        quote_ident(current_user) AS role
+        quote_ident(current_user) AS role, probin IS NOT NULL AS is_compiled
       FROM pg_catalog.pg_proc
       WHERE proname = ANY (%1$s)
       ORDER BY pg_catalog.array_position(%1$s, proname),

@@ -16,7 +16,7 @@ import pgidempotency.Connections.Patience;
 final class Store {
   private static final String FIND_SCHEMA = Installation.queryFor("idempotency_open");
   private static final String SELECT_REPLY = "SELECT next, status, headers, body, claim FROM ";
-  private static final String OPEN = SELECT_REPLY + "%s.idempotency_open(?::jsonb)";
+  private static final String OPEN = SELECT_REPLY + "%s.idempotency_open(%s)";
   // As part of an argument, the setting comes before the call, and needs no round trip.
   private static final String CLOSE =
       SELECT_REPLY
@@ -25,7 +25,7 @@ final class Store {
             CASE WHEN set_config('lock_timeout',
               coalesce(nullif(current_setting('lock_timeout'), '0'), ?::text), true) IS NOT NULL
             THEN ?::json END,
-            ?::jsonb, ?::bytea)
+            %s, ?::bytea)
           """;
   // Marks even if a transaction has written only to bookkeeping_tables, because it may write more.
   private static final String MARK =
@@ -157,7 +157,7 @@ final class Store {
     return headers;
   }
 
-  /** Runs a statement in which %s stands for the schema of our functions. */
+  /** Runs a statement in which %s stands for our schema, and a second %s for a jsonb parameter. */
   private <T> T call(Patience patience, String sql, RowReader<T> reader, Object... values)
       throws Failure {
     return call(installation(), patience, sql, reader, values);
@@ -197,6 +197,7 @@ final class Store {
                     row.getString("schema"),
                     row.getBoolean("is_usable"),
                     row.getString("role"),
+                    row.getBoolean("is_compiled"),
                     new ConcurrentHashMap<>()));
     if (found == null) {
       throw new Failure("The database has no function idempotency_open. Install pg_idempotency.");
@@ -293,10 +294,16 @@ final class Store {
       String schema,
       boolean isUsable,
       String role,
+      boolean isExtension,
       Map<String, String> statements) {
     /** Returns the same string each time, so that the driver finds it quickly in its own cache. */
     String qualify(String sql) {
-      return statements.computeIfAbsent(sql, _ -> sql.formatted(schema));
+      return statements.computeIfAbsent(sql, _ -> sql.formatted(schema, jsonbParameter()));
+    }
+
+    /** In the SQL-only installation, idempotency_jsonb is just a cast that takes longer to plan. */
+    private String jsonbParameter() {
+      return isExtension ? schema + ".idempotency_jsonb(?::text)" : "?::jsonb";
     }
   }
 }
