@@ -38,7 +38,8 @@ retry does not write again.
 
 "SQL by hand, on our table" deletes an expired key, inserts the new key, and updates it with the
 response. The same C++ code calls idempotency_begin and idempotency_complete, and neither variant
-reads the stored response back. Requests come from 100 of 5,100 principals (owners of keys), so that
+reads the stored response back. Both convert the response with a cast, and in a further row with the
+extension's idempotency_jsonb. Requests come from 100 of 5,100 principals (owners of keys), so that
 foreign key checks use an index, as they would in production. instructions.sh has as many
 principals, and connects as a service's role, because a superuser skips privilege checks.
 """

@@ -146,9 +146,19 @@ TABLES: dict[str, list[Row]] = {
         ),
         peers("SQL by hand, on our table", ONCE, [replace(STAGE, way="SQL on our table")]),
         peers(
+            "SQL by hand, on our table, with `idempotency_jsonb`",
+            ONCE,
+            [replace(STAGE, way="SQL on our table with idempotency_jsonb")],
+        ),
+        peers(
             "**`idempotency_begin` and `idempotency_complete`**",
             ONCE,
             [replace(STAGE, way="begin and complete")],
+        ),
+        peers(
+            "**The same with `idempotency_jsonb`**",
+            ONCE,
+            [replace(STAGE, way="begin and complete with idempotency_jsonb")],
         ),
         peers(
             "**Our function to copy**",
@@ -194,7 +204,9 @@ EXCERPTS = {
         rows=[
             "A library on Redis",
             "SQL by hand",
+            "SQL by hand, on our table",
             "**`idempotency_begin` and `idempotency_complete`**",
+            "**The same with `idempotency_jsonb`**",
             *("**One transaction**", "**Own commits**", "**Marking first**"),
             "**One transaction**, SQL-only",
             "**Own commits**, SQL-only",

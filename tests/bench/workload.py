@@ -81,12 +81,21 @@ BEGIN_AND_COMPLETE = {
         WHERE outcome = 'started'""",
     "SQL_FIND": "SELECT response_body::text FROM idempotency_begin($1, $2, 'orders.create', $3)",
     # Like the UPDATE above, it does not send the stored body back.
-    "SQL_STORE": "SELECT idempotency_complete($1, $2, 201, idempotency_jsonb($3)) IS NULL",
+    "SQL_STORE": "SELECT idempotency_complete($1, $2, 201, $3::text::jsonb) IS NULL",
 }
+
+
+def with_idempotency_jsonb(statements: dict[str, str]) -> dict[str, str]:
+    store = statements["SQL_STORE"].replace("$3::text::jsonb", "idempotency_jsonb($3)")
+    return {**statements, "SQL_STORE": store}
+
+
 STATEMENTS_OF_WAYS = {
     "SQL by hand": SQL_BY_HAND,
     "SQL on our table": SQL_ON_OUR_TABLE,
+    "SQL on our table with idempotency_jsonb": with_idempotency_jsonb(SQL_ON_OUR_TABLE),
     "begin and complete": BEGIN_AND_COMPLETE,
+    "begin and complete with idempotency_jsonb": with_idempotency_jsonb(BEGIN_AND_COMPLETE),
 }
 
 
