@@ -49,8 +49,8 @@ struct Item {
 
 /// The items of the containers that are not closed yet. Those of the innermost container come last.
 ///
-/// Each item but the open containers takes two bytes of text, so 1 MB can need 28 MB here, about as much as in
-/// jsonb_in.
+/// An item needs 56 bytes here, and with its comma at least 2 bytes of text. So 1 MB of text can fill 28 MB, and the
+/// whole reader then needs about as much memory as jsonb_in.
 class ItemStack {
 public:
     [[nodiscard]] std::size_t size() const noexcept { return size_; }
