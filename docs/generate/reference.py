@@ -18,7 +18,7 @@ Row = dict[str, Any]
 
 # The heading of each task, and its functions without their prefix.
 TASKS = {
-    "Run an operation once": "begin complete save_final",
+    "Run an operation once": "begin complete save_final jsonb",
     "Handle an HTTP request": "open close begin_request end_request end_with_headers find_request",
     "Make keys and fingerprints": "key key_of_header fingerprint",
     "Install and configure": "install grant version configure setting",

@@ -47,7 +47,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_mark(uuid, uuid, uuid, boolean) IS
 'if the key no longer belongs to this attempt. Example: see docs/protocol.md.';
 
 COMMENT ON FUNCTION @extschema@.idempotency_jsonb(text) IS
-'Converts a text as a cast to jsonb does, but several times as fast with the extension. '
+'Returns the same value or error as a cast to `jsonb`, but is faster with the extension. '
+'In the SQL-only installation it is that cast, and takes longer to plan. '
 'Example: SELECT idempotency_jsonb(''{"id": 7}'');';
 
 COMMENT ON FUNCTION @extschema@.idempotency_has_deferrable() IS
