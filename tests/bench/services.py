@@ -38,7 +38,8 @@ retry does not write again.
 
 "SQL by hand, on our table" deletes an expired key, inserts the new key, and updates it with the
 response. The same C++ code calls idempotency_begin and idempotency_complete, and neither variant
-reads the stored response back. Requests come from 100 of 5,100 principals (owners of keys), so that
+reads the stored response back. Both convert the response with a cast, and in a further row with the
+extension's idempotency_jsonb. Requests come from 100 of 5,100 principals (owners of keys), so that
 foreign key checks use an index, as they would in production. instructions.sh has as many
 principals, and connects as a service's role, because a superuser skips privilege checks.
 """
@@ -160,6 +161,13 @@ class Service:
         key = workload.new_key() if has_key else None
         with self.connect() as connection:
             connection.ask(load.request(path, workload.USERS[0], key))
+
+    def protocol_calls(self, path: str) -> list[bytes]:
+        """The texts with which a request calls idempotency_open and idempotency_close."""
+        assert self.proxy
+        self.proxy.watch()
+        self.send(path, has_key=True)
+        return re.findall(rb"idempotency_(?:open|close)\([^\0]*", b"".join(self.proxy.sent))
 
     def count_round_trips(self, path: str, has_key: bool) -> int:
         """Uses a warm request, because the first one also connects and prepares statements."""
