@@ -58,6 +58,12 @@ class Request:
     key: uuid.UUID
     body: bytes
     response: bytes
+    has_extension: bool
+
+    @property
+    def jsonb_parameter(self) -> str:
+        """As the libraries write it. They need no function for the SQL-only installation."""
+        return "idempotency_jsonb(%s)" if self.has_extension else "%s"
 
 
 def round_trip(connection: Connection, *statements: str | Statement) -> list[Any]:
@@ -116,6 +122,13 @@ def by_begin_and_complete(connection: Connection, request: Request) -> None:
     round_trip(connection, ("SELECT idempotency_complete(%s, %s, 201, %s)", values), "COMMIT")
 
 
+def with_idempotency_jsonb(connection: Connection, request: Request) -> None:
+    begin_and_write(connection, request)
+    complete = "SELECT idempotency_complete(%s, %s, 201, idempotency_jsonb(%s))"
+    values = [request.principal, request.key, request.response.decode()]
+    round_trip(connection, (complete, values), "COMMIT")
+
+
 def by_save_final(connection: Connection, request: Request) -> None:
     """The whole request that ends with a final error."""
     values = begin_and_write(connection, request)
@@ -135,14 +148,14 @@ def opening(request: Request, **members: object) -> Statement:
         "correlation_id": str(uuid.uuid4()),
         **members,
     }
-    return ROW_OF.format("idempotency_open(%s)"), [json.dumps(facts)]
+    return ROW_OF.format(f"idempotency_open({request.jsonb_parameter})"), [json.dumps(facts)]
 
 
 def closing(request: Request, opened: Any, **members: object) -> Statement:
     """The call of idempotency_close. It takes the claim from the cursor of idempotency_open."""
     claim = json.dumps(opened.fetchone()[-1], separators=(",", ":"))
     values = [claim, json.dumps({"status": 201, **members}), request.response]
-    return ROW_OF.format("idempotency_close(%s, %s, %b)"), values
+    return ROW_OF.format(f"idempotency_close(%s, {request.jsonb_parameter}, %b)"), values
 
 
 def by_protocol(connection: Connection, request: Request) -> None:
@@ -158,6 +171,23 @@ def by_stage(connection: Connection, request: Request) -> None:
     _, opened, _ = round_trip(connection, "BEGIN", claiming, "SAVEPOINT operation")
     round_trip(connection, INSERT)
     round_trip(connection, closing(request, opened, headers=HEADER_ARRAYS), "COMMIT")
+
+
+def with_a_replay(connection: Connection, request: Request) -> None:
+    """A request of Stage, and its retry."""
+    by_stage(connection, request)
+    round_trip(connection, "BEGIN", opening(request, create_principal=False), "SAVEPOINT operation")
+    send_as_text(connection, "ROLLBACK")
+
+
+def with_two_steps(connection: Connection, request: Request) -> None:
+    """A request of Stage. Each step has a transaction of its own."""
+    for step in ("reserve", "charge"):
+        claiming = opening(request, create_principal=False, step=step)
+        _, opened, _ = round_trip(connection, "BEGIN", claiming, "SAVEPOINT operation")
+        round_trip(connection, INSERT)
+        round_trip(connection, closing(request, opened, status=200), "COMMIT")
+    by_stage(connection, request)
 
 
 def like_rails(connection: Connection, request: Request) -> None:
@@ -254,6 +284,8 @@ WAYS = [
     Way("no key", without_key),
     Way(BASELINE, by_hand),
     Way("`idempotency_begin`, `idempotency_complete`", by_begin_and_complete),
+    Way("`idempotency_complete`, response of 2 KB", by_begin_and_complete, response_bytes=2_000),
+    Way("the same with `idempotency_jsonb`", with_idempotency_jsonb, response_bytes=2_000),
     Way("`idempotency_save_final`", by_save_final),
     Way("protocol", by_protocol),
     Way("protocol, request of 2 KB", by_protocol, request_bytes=2_000),
@@ -268,6 +300,8 @@ WAYS = [
     ),
     Way("`Stage`", by_stage),
     Way("`Stage`, response of 2 KB", by_stage, response_bytes=2_000),
+    Way("`Stage` and a replay, response of 2 KB", with_a_replay, response_bytes=2_000),
+    Way("`Stage` with two steps", with_two_steps),
     Way("plain SQL, response of 2 KB", by_hand, response_bytes=2_000),
     Way("like Rails, response of 2 KB", like_rails, response_bytes=2_000),
     Way("like Rails, response of 20 KB", like_rails, response_bytes=20_000),
@@ -300,6 +334,7 @@ def count(way: Way, database: str, prefix: str, requests: int) -> int:
     small = (REQUEST_BODY, orders(1).encode())
     body = orders(way.request_bytes).encode() if way.request_bytes > 1 else REQUEST_BODY
     full_size = (body, orders(way.response_bytes).encode())
+    has_extension = database.startswith("extension")
     with psycopg.connect(
         dbname=database, user="counted", options=way.options, autocommit=True
     ) as connection:
@@ -307,7 +342,8 @@ def count(way: Way, database: str, prefix: str, requests: int) -> int:
             if number == 0:
                 connection.execute("SELECT pg_postmaster_start_time()")
             bodies = small if number < -FULL_SIZE_WARM_UP else full_size
-            way.send(connection, Request(USERS[number % len(USERS)], new_key(), *bodies))
+            user = USERS[number % len(USERS)]
+            way.send(connection, Request(user, new_key(), *bodies, has_extension))
         connection.execute("SELECT pg_conf_load_time()")
         return total_of(f"{prefix}.{connection.info.backend_pid}.1") // requests
 
