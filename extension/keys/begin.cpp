@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <string>
 #include <utility>
+#include <variant>
 
 #include "keys/started_keys.hpp"
 #include "pg/local_settings.hpp"
@@ -70,26 +71,25 @@ Claim outcome_of(const StoredKey& row) {
 /// By Outcome.
 constexpr std::string_view outcomes[] = {"started", "replay", "reuse", "in_progress"};
 
-/// If the application is killed, its session then ends within a second, and its keys are free again. Else it would first
-/// end its statement.
-void watch_client() {
+/// The first try of each claim.
+KeyTable::Row try_shortcut(const KeyTable& table, const Request& request) {
     static bool is_first = true;
     if (std::exchange(is_first, false)) {
+        // If the application is killed, its session ends within a second, and its keys are free again. Else it would first end its statement.
         pg::call([] { SetConfigOption("client_connection_check_interval", "1s", PGC_USERSET, PGC_S_DYNAMIC_DEFAULT); });
     }
+    if (LockTimeout == 0) {
+        (void)settings::wait_timeout();  // so that an invalid value does not show only under load
+    }
+    return table.insert_or_find_at_once(request);
 }
 
 std::int64_t microseconds_since(TimestampTz time) { return std::max<std::int64_t>(GetCurrentTimestamp() - time, 0); }
 
-}  // namespace
-
-std::optional<Claim> claim_at_once(const KeyTable& table, const Request& request) {
-    watch_client();
-    if (LockTimeout == 0) {
-        (void)settings::wait_timeout();  // so that an invalid value does not show only under load
-    }
-    const TimestampTz began = GetCurrentTimestamp();
-    const auto row = table.insert_or_find_at_once(request);
+/// @param row from try_shortcut()
+/// @return nothing if the claim needs a statement
+std::optional<Claim> usual_claim(const KeyTable& table, const Request& request, const KeyTable::Row& row,
+                                 TimestampTz began) {
     if (const auto* const started = std::get_if<StartedRow>(&row)) {
         return start(table, request, *started, false, microseconds_since(began));
     }
@@ -98,37 +98,49 @@ std::optional<Claim> claim_at_once(const KeyTable& table, const Request& request
     return stays ? std::optional(outcome_of(*stored)) : std::nullopt;
 }
 
+}  // namespace
+
+std::optional<Claim> claim_at_once(const KeyTable& table, const Request& request) {
+    const TimestampTz began = GetCurrentTimestamp();
+    return usual_claim(table, request, try_shortcut(table, request), began);
+}
+
 Claim claim(const KeyTable& table, const Request& request) {
-    if (const std::optional<Claim> at_once = claim_at_once(table, request)) {
-        return *at_once;
+    const TimestampTz began = GetCurrentTimestamp();
+    KeyTable::Row row = try_shortcut(table, request);
+    if (const std::optional<Claim> usual = usual_claim(table, request, row, began)) {
+        return *usual;
     }
     std::optional<pg::LocalSettings> limit;
     if (LockTimeout == 0) {
         limit.emplace().set("lock_timeout", std::to_string(settings::wait_timeout()).c_str());
     }
-    const TimestampTz began = GetCurrentTimestamp();
     std::optional<citus::KeyLock> lock = table.lock_for_citus(request);
     bool has_steps = false;
     for (int tries = 0; tries < tries_max; ++tries) {
-        if (const std::optional<StartedRow> row = table.insert(request)) {
-            return start(table, request, *row, has_steps, microseconds_since(began));
+        if (std::holds_alternative<std::monostate>(row)) {
+            row = table.insert_or_find(request);
         }
-        const std::optional<StoredKey> row = table.find(request.principal_id, request.key, request.request_sha256);
+        if (const auto* const started = std::get_if<StartedRow>(&row)) {
+            return start(table, request, *started, has_steps, microseconds_since(began));
+        }
+        const auto* const stored = std::get_if<StoredKey>(&row);
         const bool is_ours =
             started_keys::in_progress(request.principal_id, request.key) != nullptr;  // however short the ttl
-        if (row && !is_ours && table.has_expired(*row, request)) {
+        if (stored != nullptr && !is_ours && table.has_expired(*stored, request)) {
             table.remove_expired(request);
-        } else if (row && row->is_in_steps() && row->same_request) {
+        } else if (stored != nullptr && stored->is_in_steps() && stored->same_request) {
             table.remove_in_steps(request);  // a rollback brings it back
             has_steps = true;
-        } else if (row) {
-            const Claim found = outcome_of(*row);
+        } else if (stored != nullptr) {
+            const Claim found = outcome_of(*stored);
             if (lock && found.outcome == Outcome::replay) {  // after another outcome, the caller may replace the row
                 lock->release();
             }
             return found;
         }
         pg::check_for_interrupts();
+        row = table.insert_or_find_at_once(request);
     }
     pg::fail(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "table idempotency_keys does not keep the key",
              "Its row was neither inserted nor found, " + std::to_string(tries_max) + " times.",

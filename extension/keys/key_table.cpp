@@ -299,7 +299,15 @@ std::optional<StartedRow> KeyTable::insert(const Request& request) const {
     return started;
 }
 
-std::variant<std::monostate, StartedRow, StoredKey> KeyTable::insert_or_find_at_once(const Request& request) const {
+KeyTable::Row KeyTable::insert_or_find(const Request& request) const {
+    if (const std::optional<StartedRow> started = insert(request)) {
+        return *started;
+    }
+    const std::optional<StoredKey> stored = find(request.principal_id, request.key, request.request_sha256);
+    return stored ? Row(*stored) : Row();
+}
+
+KeyTable::Row KeyTable::insert_or_find_at_once(const Request& request) const {
     const shortcut::Claimed claimed = shortcut::claim(schema_, request, new_row_of(request));
     if (const auto* const row = std::get_if<KeyColumns>(&claimed)) {
         return stored_key_of(*row, request.request_sha256);

@@ -54,19 +54,23 @@ public:
 
     [[nodiscard]] const char* schema() const noexcept { return schema_; }
 
-    /// Waits for another transaction that uses the key, if insert would have to do that on a worker.
+    /// Waits for another transaction that uses the key, if insert_or_find would have to do that on a worker.
     /// @return nothing for a table that Citus does not manage
     /// @throws pg::ServerError IK001 if the wait reached its limit, 55000 if only other tables are on the workers
     [[nodiscard]] std::optional<citus::KeyLock> lock_for_citus(const Request& request) const;
 
-    /// Inserts a row in progress. If another transaction is using the key, this waits until that transaction ends.
-    /// @return nothing if there is a row already
-    /// @throws pg::ServerError IK001 if the wait for the other transaction reached its limit, 40001 if the extension was dropped meanwhile
-    [[nodiscard]] std::optional<StartedRow> insert(const Request& request) const;
+    /// The new row of a key, or the one that is there already. std::monostate is neither.
+    using Row = std::variant<std::monostate, StartedRow, StoredKey>;
 
-    /// Does what insert() and then find() would, if keys/shortcut can. That needs no lock_timeout, because it never waits.
-    /// @return the new row, the completed row that is there already, or std::monostate
-    [[nodiscard]] std::variant<std::monostate, StartedRow, StoredKey> insert_or_find_at_once(const Request& request) const;
+    /// Inserts a row in progress, or finds the key's row. If another transaction is using the key, this waits until that
+    /// transaction ends.
+    /// @return neither if the row was deleted at that moment
+    /// @throws pg::ServerError IK001 if the wait for the other transaction reached its limit, 40001 if the extension was dropped meanwhile
+    [[nodiscard]] Row insert_or_find(const Request& request) const;
+
+    /// The same through keys/shortcut, which never waits.
+    /// @return neither if that does not apply
+    [[nodiscard]] Row insert_or_find_at_once(const Request& request) const;
 
     /// @param request_sha256 nothing if any request with this key will do
     [[nodiscard]] std::optional<StoredKey> find(const Uuid& principal_id, const Uuid& key,
@@ -98,6 +102,8 @@ public:
                                 const Response& response) const;
 
 private:
+    /// @return nothing if there is a row already
+    [[nodiscard]] std::optional<StartedRow> insert(const Request& request) const;
     [[nodiscard]] std::optional<StartedRow> insert_attempt(const Request& request, const Attempt& attempt) const;
     /// Runs a statement that has to find a row, of the key or of its principal, and keeps it from scanning the table.
     std::uint64_t search(pg::Statement& statement, pg::Parameters parameters, pg::Sees sees = pg::Sees::now) const;
