@@ -79,9 +79,6 @@ using Headers = std::map<std::string, std::string, std::less<>>;
 /// @return nothing if the text is not a JSON object
 [[nodiscard]] std::optional<Datum> members_or_nothing(std::string_view json);
 
-/// Converts a Datum of the type jsonb to one of the type text.
-[[nodiscard]] Datum text_of(Datum body);
-
 /// Whether a response can be stored as plain JSON, without its headers. The body must be JSON or empty. Each header
 /// that the handler has set must be one that a replay derives anyway from the status, resource id and body.
 /// @param given the headers that the handler has set

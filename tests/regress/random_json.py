@@ -1,7 +1,8 @@
 """Compares the extension's JSON reader with jsonb_in and jsonb_out, byte for byte.
 
 idempotency_jsonb must give the value or the error of a cast, and idempotency_close must store and
-return what the cast gives. The documents are generated, and a quarter of them is damaged.
+return what the cast gives, as must a replay. The documents are generated, and a quarter of them is
+damaged.
 Usage, with libpq's variables: random_json.py [DOCUMENTS [SEED]]
 """
 
@@ -66,25 +67,28 @@ COMPARE_STORED = """
 CREATE FUNCTION pg_temp.compare_stored(document text) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
   expected jsonb;
+  request jsonb := jsonb_build_object(
+    'user', '00000000-0000-7000-8000-0000000000aa', 'action', 'a', 'fingerprint', repeat('a', 64),
+    'key', overlay(gen_random_uuid()::text PLACING '7' FROM 15));
   claim json;
   sent bytea;
+  replayed bytea;
   stored idempotency_keys;
 BEGIN
   BEGIN
     expected := document::jsonb;
   EXCEPTION WHEN data_exception OR feature_not_supported THEN
   END;
-  claim := (idempotency_open(jsonb_build_object(
-    'user', '00000000-0000-7000-8000-0000000000aa', 'action', 'a', 'fingerprint', repeat('a', 64),
-    'key', overlay(gen_random_uuid()::text PLACING '7' FROM 15)))).claim;
+  claim := (idempotency_open(request)).claim;
   sent := (idempotency_close(claim, '{"status": 200}', convert_to(document, 'UTF8'))).body;
+  replayed := (idempotency_open(request)).body;
   DELETE FROM idempotency_keys
   WHERE principal_id = (claim ->> 'principal_id')::uuid AND key = (claim ->> 'key')::uuid
   RETURNING * INTO stored;
   RETURN CASE
     WHEN expected IS NULL AND coalesce(stored.response_body ->> 'body', '') = document THEN 'text'
     WHEN ROW(stored.response_body)::record *= ROW(expected)::record
-      AND sent = convert_to(expected::text, 'UTF8') THEN 'jsonb'
+      AND sent = convert_to(expected::text, 'UTF8') AND replayed = sent THEN 'jsonb'
     ELSE 'wrong'
   END;
 END $$"""
