@@ -144,7 +144,7 @@ Datum times_of(const Request& request, const Attempt& attempt) {
                              json_text_of(request.expires_at) + R"(","takeover_seconds":)" +
                              std::to_string(attempt.takeover_seconds) +
                              (attempt.case_expires ? R"(,"case_expires":true})" : "}");
-    return read_usual_json(json).value().value;
+    return jsonb_of_usual_json(json).value();
 }
 
 NewRow new_row_of(const Request& request) {
