@@ -5,7 +5,7 @@
 #include <string_view>
 
 #include "installation.hpp"
-#include "json_member.hpp"
+#include "json_scanner.hpp"
 
 namespace idempotency {
 namespace {

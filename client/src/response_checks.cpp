@@ -2,13 +2,15 @@
 #include "response_checks.hpp"
 
 #include <algorithm>
+#include <cstdint>
+#include <cstring>
 #include <iterator>
-#include <nlohmann/json.hpp>
 #include <string>
 #include <string_view>
 
-#include "idempotency/core/canonical_json.hpp"
 #include "core/final_status.hpp"
+#include "core/json_bytes.hpp"
+#include "json_scanner.hpp"
 #include "program_error.hpp"
 
 namespace idempotency {
@@ -17,29 +19,16 @@ namespace {
 /// The limit for one header. Boost.Beast throws above 65,533 bytes, and most clients and proxies give up much earlier.
 constexpr std::size_t header_size_max = 65'000;
 
-/// Whether the body is JSON. Our parser refuses two things that JSON allows: a number beyond a double, and half of a
-/// surrogate pair. Both are fine here, because idempotency_close keeps the bytes of a body that jsonb refuses.
-bool may_be_json(std::string body) {
-    for (std::size_t at = 0; (at = body.find("\\u", at)) != std::string::npos; at += 2) {
-        if (char& digit = body[at + 2]; digit == 'd' || digit == 'D') {
-            digit = '0';  // the escape is no longer a surrogate
+/// How many bytes from `in` on are ASCII. It tests eight at a time.
+std::size_t size_of_ascii(const char* in, const char* end) noexcept {
+    const char* at = in;
+    for (std::uint64_t eight = 0; end - at >= 8; at += 8) {
+        std::memcpy(&eight, at, sizeof eight);
+        if ((eight & 0x8080'8080'8080'8080) != 0) {
+            break;
         }
     }
-    try {
-        return !nlohmann::json::parse(body).is_discarded();
-    } catch (const nlohmann::json::out_of_range&) {
-        return true;
-    } catch (const nlohmann::json::parse_error&) {
-        return false;
-    }
-}
-
-/// Whether the body is JSON in UTF-8. This uses the fingerprint's parser, which is several times as quick as the parser
-/// in may_be_json, but refuses some valid bodies.
-bool is_usual_json(const std::string& body) {
-    thread_local CanonicalJson parser;
-    std::string canonical;
-    return parser.write(body, canonical) == CanonicalJsonError::none;
+    return std::find_if(at, end, [](char c) { return static_cast<unsigned char>(c) >= 0x80; }) - in;
 }
 
 }  // namespace
@@ -80,32 +69,29 @@ void require_sendable(const http::Response& response) {
 }
 
 void require_text(const http::Response& response) {
-    if (response.body.empty() || (!has_own_headers(response) && is_usual_json(response.body))) {
-        return;
-    }
-    if (!has_own_headers(response) && !may_be_json(response.body)) {
+    if (has_own_headers(response)) {
+        if (!is_text(response.body)) {
+            throw ProgramError("the response body is not text in UTF-8. To store it, set Operation::binary.");
+        }
+    } else if (!response.body.empty() && !is_json(response.body)) {
+        // Any valid JSON is fine, because idempotency_close keeps the bytes of a body that jsonb refuses.
         throw ProgramError(
             "22P02: the response body is not JSON that PostgreSQL can store. Set its Content-Type, "
             "or Operation::binary.");
     }
-    if (!is_text(response.body)) {
-        throw ProgramError("the response body is not text in UTF-8. To store it, set Operation::binary.");
-    }
 }
 
 bool is_text(std::string_view bytes) {
-    if (bytes.contains('\0')) {
-        return false;
+    const char* const end = bytes.data() + bytes.size();
+    for (const char* in = bytes.data(); in != end;) {
+        const bool is_ascii = static_cast<unsigned char>(*in) < 0x80;
+        const std::size_t size = is_ascii ? size_of_ascii(in, end) : json_bytes::utf8_sequence(in, end);
+        if (size == 0) {
+            return false;
+        }
+        in += size;
     }
-    if (std::ranges::all_of(bytes, [](char c) { return static_cast<unsigned char>(c) < 0x80; })) {
-        return true;
-    }
-    try {
-        (void)nlohmann::json(bytes).dump();  // throws unless the bytes are UTF-8
-        return true;
-    } catch (const nlohmann::json::type_error&) {
-        return false;
-    }
+    return !bytes.contains('\0');
 }
 
 void drop_forbidden_body(http::Response& response) noexcept {

@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "header_text.hpp"
-#include "json_member.hpp"
+#include "json_scanner.hpp"
 #include "store.hpp"
 
 namespace idempotency::sealing {
