@@ -31,7 +31,8 @@ protocol::Query find_schema() {
         SELECT pronamespace::pg_catalog.regnamespace::pg_catalog.text,
           CASE WHEN NOT is_usable THEN 'forbidden' END,
           pg_catalog.quote_ident(current_user),
-          CASE WHEN proname = 'idempotency_begin_request' THEN '1.0' END
+          CASE WHEN proname = 'idempotency_begin_request' THEN '1.0' END,
+          CASE WHEN probin IS NOT NULL THEN 'extension' END
         FROM pg_catalog.pg_proc, pg_catalog.has_schema_privilege(pronamespace, 'USAGE') AS is_usable
         WHERE proname IN ('idempotency_open', 'idempotency_version', 'idempotency_begin_request')
         ORDER BY proname = 'idempotency_open' DESC, proname = 'idempotency_version' DESC,
@@ -52,7 +53,7 @@ Installation installation_in(const protocol::Values& row, bool is_binary) {
     if (const std::optional<std::string>& version = row.at(3)) {
         require_version(*version);
     }
-    return {.schema = schema, .is_binary = is_binary, .role = role};
+    return {.schema = schema, .is_binary = is_binary, .role = role, .is_extension = row.at(4).has_value()};
 }
 
 protocol::Query read_settings(const Installation& installation) {

@@ -17,6 +17,7 @@ struct Installation {
     std::chrono::milliseconds wait_limit{10'000};  ///< how long a concurrent retry waits for the first request
     std::string error_url = "about:blank";         ///< the type of a problem, with the placeholder {code}
     std::string role = {};                         ///< the quoted database role of the service; only for the log
+    bool is_extension = false;                     ///< false for the SQL-only installation
 };
 
 /// The query has no row if pg_idempotency is not installed. Otherwise its columns are:
@@ -25,6 +26,7 @@ struct Installation {
 /// 1. 'forbidden' if the role may not use that schema, and otherwise NULL
 /// 2. the quoted role
 /// 3. the version if the schema has no idempotency_version() to ask, and otherwise NULL
+/// 4. 'extension', or NULL for the SQL-only installation
 [[nodiscard]] protocol::Query find_schema();
 
 /// Makes an Installation from the row of find_schema().

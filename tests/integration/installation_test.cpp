@@ -4,6 +4,7 @@
 #include "stage_fixture.hpp"
 
 using EmptyDatabase = StageTest;
+using OldDatabase = StageTest;
 using OwnKeyedRequest = StageTest;
 
 // The conformance program cannot reach begin_request.
@@ -17,6 +18,15 @@ TEST_F(OwnKeyedRequest, IsRefusedUntilTheDatabaseIsUpdated) {
     EXPECT_THAT([&] { return begins_on("2.0"); },
                 ::testing::ThrowsMessage<idempotency::Error>(::testing::HasSubstr("pg_idempotency setup")));
     EXPECT_TRUE(begins_on("2.1"));
+}
+
+TEST_F(OldDatabase, GetsTheCommandThatUpdatesItAlthoughItLacksAFunction) {
+    database.value(
+        "CREATE OR REPLACE FUNCTION idempotency_version() RETURNS text RETURN '2.0';"
+        " ALTER FUNCTION idempotency_jsonb RENAME TO hidden");
+    EXPECT_EQ(send(request(new_key()), creating()).status, 500);
+    EXPECT_THAT(observer.events().back(), ::testing::HasSubstr("pg_idempotency setup"));
+    EXPECT_EQ(logged("idempotency_jsonb"), 0);
 }
 
 TEST_F(EmptyDatabase, FindsTheFunctionsInASchemaOfTheirOwn) {

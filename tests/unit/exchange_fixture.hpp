@@ -25,7 +25,7 @@ using ::testing::HasSubstr;
 inline const Actor user = Actor::of("4711");
 
 /// The row of the query that finds the schema.
-inline const Values schema_row{"\"Own\"", std::nullopt, "shop", std::nullopt};
+inline const Values schema_row{"\"Own\"", std::nullopt, "shop", std::nullopt, "extension"};
 
 /// The row of the query that reads the settings.
 inline Values settings_row(const std::string& wait_ms = "250", const std::string& version = "2.1") {

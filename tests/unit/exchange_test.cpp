@@ -100,6 +100,24 @@ TEST_F(Admission, AnActorHasThePrincipalOfTheProtocol) {
 
 using Opening = ExchangeTest;
 
+TEST_F(Opening, TheExtensionReadsTheJsonArguments) {
+    Driven& one = started();
+    one.begins();
+    EXPECT_THAT(one.query().sql, HasSubstr("\"Own\".idempotency_jsonb($1::text)"));
+    one.says("run");
+    one.done();
+    one.handles(201);
+    EXPECT_THAT(one.query().sql, HasSubstr("\"Own\".idempotency_jsonb($2::text)"));
+}
+
+TEST_F(Opening, TheSqlOnlyInstallationGetsAPlainCast) {
+    Driven& one = started();
+    one.done();
+    one.done({"public", std::nullopt, "shop", std::nullopt, std::nullopt});
+    one.done(settings_row());
+    EXPECT_THAT(one.query().sql, HasSubstr("idempotency_open($1::jsonb,"));
+}
+
 TEST_F(Opening, OnlyTheFirstRequestLooksForTheSchema) {
     Driven& first = started();
     ASSERT_EQ(first.done(), "find schema");

@@ -13,7 +13,7 @@ protected:
     /// Makes the attempt that is open a long one.
     static void wait() { std::this_thread::sleep_for(2ms); }
 
-    /// A request whose handler runs now, under an idle_in_transaction_session_timeout of so many milliseconds.
+    /// A request whose handler runs now, under an idle_in_transaction_session_timeout as PostgreSQL shows it.
     Driven& running_under(const std::string& limit) {
         Driven& driven = started();
         driven.begins();
@@ -38,7 +38,7 @@ protected:
 TEST_F(TimeLimit, AShortAttemptLastsUpToOneSecond) { EXPECT_EQ(short_attempts.usual, 1s); }
 
 TEST_F(TimeLimit, ALossAfterAShorterIdleLimitEndsTheRequest) {
-    Driven& one = running_under("1");
+    Driven& one = running_under("1ms");
     wait();
     one.fails("08006");
     EXPECT_EQ(one.claims(), "respond 503");
@@ -46,7 +46,7 @@ TEST_F(TimeLimit, ALossAfterAShorterIdleLimitEndsTheRequest) {
 }
 
 TEST_F(TimeLimit, ALossBeforeTheIdleLimitGetsANewRun) {
-    for (const char* limit : {"0", "600001"}) {
+    for (const char* limit : {"0", "600001ms", "1s", "1min", "1h", "1d"}) {
         Driven& one = running_under(limit);
         wait();
         one.fails("08006");
