@@ -5,6 +5,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <cstring>
+#include <string_view>
 
 namespace idempotency::json_bytes {
 
@@ -85,6 +86,16 @@ using Block = signed char __attribute__((vector_size(block_size)));
 }
 
 #endif
+
+/// Whether a text is ASCII, and needs no escape in a JSON string.
+[[nodiscard]] inline bool is_plain(std::string_view text) noexcept {
+    char block[block_size];
+    while (text.size() >= block_size && copy_plain(text.data(), block) == block_size) {
+        text.remove_prefix(block_size);
+    }
+    char rest[block_size] = {};
+    return text.size() < block_size && text.copy(rest, text.size()) == copy_plain(rest, block);
+}
 
 /// The first byte from `in` on that is not white space (RFC 8259 section 2), or `end`.
 [[nodiscard]] inline const char* skip_white_space(const char* in, const char* end) noexcept {

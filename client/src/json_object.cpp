@@ -1,11 +1,18 @@
 // Places the punctuation of a JSON object, and leaves the escapes to nlohmann::json.
 #include "json_object.hpp"
 
-#include <algorithm>
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "core/json_bytes.hpp"
+
 namespace idempotency {
+namespace {
+
+/// Enough for the arguments of most requests, so that the text does not have to grow several times.
+constexpr std::size_t usual_size = 512;
+
+}  // namespace
 
 void JsonObject::add_text(std::string_view name, std::string_view text) {
     begin_member(name);
@@ -39,7 +46,9 @@ void JsonObject::add_object(std::string_view name, const JsonObject& object) {
 }
 
 void JsonObject::begin_member(std::string_view name) {
-    if (!members_.empty()) {
+    if (members_.empty()) {
+        members_.reserve(usual_size);
+    } else {
         members_ += ',';
     }
     append_string(name);
@@ -47,8 +56,7 @@ void JsonObject::begin_member(std::string_view name) {
 }
 
 void JsonObject::append_string(std::string_view text) {
-    const auto needs_no_escape = [](char c) { return c >= ' ' && c <= '~' && c != '"' && c != '\\'; };
-    if (std::ranges::all_of(text, needs_no_escape)) {
+    if (json_bytes::is_plain(text)) {
         members_ += '"';
         members_ += text;
         members_ += '"';

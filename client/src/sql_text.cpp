@@ -185,6 +185,12 @@ bool mentions_function(std::string_view sql, std::string_view name) {
 
 }  // namespace
 
+bool is_ordinary(std::string_view sql) {
+    constexpr std::string_view keywords[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "WITH"};
+    return std::ranges::any_of(keywords, [&sql](std::string_view keyword) { return take_keyword(sql, keyword); }) &&
+           !mentions_function(sql, "_ADVISORY_") && !mentions_function(sql, "SET_CONFIG");
+}
+
 bool opens_transaction(std::string_view sql) { return take_keyword(sql, "BEGIN") || take_keyword(sql, "START"); }
 
 bool commits_transaction(std::string_view sql) { return take_keyword(sql, "COMMIT") || take_keyword(sql, "END"); }

@@ -6,6 +6,9 @@
 
 namespace idempotency {
 
+/// A quick test for the usual statements. If it returns true, all other functions in this file return false.
+[[nodiscard]] bool is_ordinary(std::string_view sql);
+
 [[nodiscard]] bool opens_transaction(std::string_view sql);
 [[nodiscard]] bool commits_transaction(std::string_view sql);
 [[nodiscard]] bool ends_transaction(std::string_view sql);

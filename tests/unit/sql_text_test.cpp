@@ -29,6 +29,17 @@ nlohmann::json control_for_stage(std::string_view sql) {
 
 }  // namespace
 
+TEST(SqlText, AnOrdinaryStatementNeedsNoGuard) {
+    for (const char* sql : {"SELECT 1", " insert into a_b values (1)", "/* why */ WITH a AS (SELECT) TABLE a"}) {
+        EXPECT_TRUE(idempotency::is_ordinary(sql)) << sql;
+    }
+    for (const char* sql :
+         {"SELECT pg_try_advisory_lock(1)", "select PG_Advisory_Unlock_all()", "COMMIT", "SAVEPOINT a",
+          "UPDATE a SET b = set_config('role', 'c', true)", "/* SELECT */ SET ROLE a", "RESET a"}) {
+        EXPECT_FALSE(idempotency::is_ordinary(sql)) << sql;
+    }
+}
+
 TEST(SqlText, TheStageKnowsTheControlOfEachVector) {
     ASSERT_FALSE(sql_texts().empty());
     for (const nlohmann::json& text : sql_texts()) {

@@ -32,6 +32,9 @@ void Transaction::State::guard_request(RequestScope& request, const Statement& s
     if (request.holds_key && request.was_ended) {
         stop_with(transaction_has_ended());
     }
+    if (is_ordinary(sql)) {
+        return;
+    }
     if (commits_transaction(sql)) {
         guard_commit(request);
     }
