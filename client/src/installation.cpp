@@ -41,6 +41,16 @@ protocol::Query find_schema() {
         LIMIT 1)"};
 }
 
+protocol::Query find_current_schema() {
+    return {R"(
+        SELECT pronamespace::pg_catalog.regnamespace::pg_catalog.text
+        FROM pg_catalog.pg_proc
+        WHERE proname = 'idempotency_open'
+        ORDER BY pg_catalog.has_schema_privilege(pronamespace, 'USAGE') DESC,
+          pg_catalog.pg_function_is_visible(oid) DESC,
+          pronamespace::pg_catalog.regnamespace::pg_catalog.text = 'idempotency' DESC)"};
+}
+
 Installation installation_in(const protocol::Values& row, bool is_binary) {
     if (row.empty()) {
         throw ProgramError("the database has no pg_idempotency. " + std::string(how_to_install));

@@ -29,6 +29,10 @@ struct Installation {
 /// 4. 'extension', or NULL for the SQL-only installation
 [[nodiscard]] protocol::Query find_schema();
 
+/// The first row of this query names the same schema as find_schema(), at less than half of the cost. There is no row
+/// if the installation is too old to have idempotency_open.
+[[nodiscard]] protocol::Query find_current_schema();
+
 /// Makes an Installation from the row of find_schema().
 /// @throws ProgramError with advice, if pg_idempotency is missing or too old, or if the role may not use its schema
 [[nodiscard]] Installation installation_in(const protocol::Values& row, bool is_binary);
