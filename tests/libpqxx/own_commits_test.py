@@ -160,7 +160,8 @@ def test_round_trips(t: Trial, proxy: Proxy) -> None:
         assert t.post(handler, "/own", key=key).status == 201
         return proxy.kinds.count(b"Z")  # ReadyForQuery
 
-    count(ORDER, new_key())
+    for _ in range(3):  # until the driver has prepared its statements
+        count(ORDER, new_key())
     one = script(write())
     assert (count(one, ""), count(one, t.key), count(one, t.key)) == (3, 5, 1)
     assert count(script(RANDOM), new_key()) == 5

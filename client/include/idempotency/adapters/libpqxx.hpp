@@ -184,6 +184,7 @@ struct Options {
 /// - A libpq before version 14 has no pipelines, so a new key takes 9 round trips instead of 4.
 /// - From the second keyed request on a connection, our statements stay prepared. Preparing takes one round trip each.
 ///   Behind a pooler such as PgBouncer, or after DISCARD ALL, nothing is prepared, and PostgreSQL needs more time.
+///   With own commits, one further round trip per connection tells us whether there is a pooler.
 /// - Each Work::commit reads pg_locks, which takes longer with many sessions or locks. The Stage sees your SQL, and
 ///   reads pg_locks only for a handler that uses advisory locks.
 ///

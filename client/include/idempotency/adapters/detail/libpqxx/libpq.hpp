@@ -5,9 +5,11 @@
 #include <libpq-fe.h>
 
 #include <memory>
+#include <new>
 #include <optional>
 #include <pqxx/pqxx>
 #include <string>
+#include <string_view>
 #include <utility>
 #include <vector>
 
@@ -78,6 +80,29 @@ inline void require_idle(PGconn* connection) {
     if (PQtransactionStatus(connection) != PQTRANS_IDLE && !is_lost(connection)) {
         throw ProgramError("the pool has lent a connection that is in a transaction");
     }
+}
+
+/// A connection string for another connection like this one.
+inline std::string conninfo_of(PGconn* connection) {
+    const std::unique_ptr<PQconninfoOption, decltype(&PQconninfoFree)> options(PQconninfo(connection), PQconninfoFree);
+    if (!options) {
+        throw std::bad_alloc();
+    }
+    std::string conninfo;
+    for (const PQconninfoOption* option = options.get(); option->keyword != nullptr; ++option) {
+        if (option->val == nullptr) {
+            continue;
+        }
+        conninfo.append(option->keyword).append("='");
+        for (const char c : std::string_view(option->val)) {
+            if (c == '\'' || c == '\\') {
+                conninfo += '\\';
+            }
+            conninfo += c;
+        }
+        conninfo += "' ";
+    }
+    return conninfo;
 }
 
 inline std::string field(const PGresult* result, int code) {

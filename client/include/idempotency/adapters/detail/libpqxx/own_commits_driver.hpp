@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "idempotency/own_commits_blocking.hpp"
+#include "pipeline.hpp"
 #include "pool.hpp"
 #include "state.hpp"
 
@@ -43,15 +44,16 @@ private:
     static protocol::Values run_on(pqxx::connection& connection, const protocol::Query& statement,
                                    std::chrono::milliseconds timeout) {
         PGconn* const raw = detail::raw_of(connection);
-        return detail::first_row(
-            detail::discarding_if_read_only(raw, [&] { return detail::execute(raw, statement, timeout); }));
+        const auto run = [&] { return detail::Prepared::of(raw)->run_alone(raw, statement, timeout); };
+        return detail::first_row(detail::discarding_if_read_only(raw, run));
     }
 
     protocol::Values query(const protocol::Query& statement) {
         const std::shared_ptr<pqxx::connection> loan = borrow_idle(database_.borrow_);
         protocol::Values row = run_on(*loan, statement, database_.commit_timeout());
         if (!context_) {  // the last statement before the handler is the claim
-            conninfo_ = detail::conninfo_of(detail::raw_of(*loan));
+            PGconn* const raw = detail::raw_of(*loan);
+            conninfo_ = detail::Prepared::of(raw)->conninfo(raw);
         }
         return row;
     }

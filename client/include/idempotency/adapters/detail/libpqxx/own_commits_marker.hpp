@@ -5,38 +5,13 @@
 
 #include <memory>
 #include <mutex>
-#include <new>
 #include <string>
-#include <string_view>
 #include <utility>
 
 #include "idempotency/own_commits.hpp"
 #include "libpq.hpp"
 
 namespace idempotency::libpqxx::detail {
-
-/// A connection string for another connection like this one.
-inline std::string conninfo_of(PGconn* connection) {
-    const std::unique_ptr<PQconninfoOption, decltype(&PQconninfoFree)> options(PQconninfo(connection), PQconninfoFree);
-    if (!options) {
-        throw std::bad_alloc();
-    }
-    std::string conninfo;
-    for (const PQconninfoOption* option = options.get(); option->keyword != nullptr; ++option) {
-        if (option->val == nullptr) {
-            continue;
-        }
-        conninfo.append(option->keyword).append("='");
-        for (const char c : std::string_view(option->val)) {
-            if (c == '\'' || c == '\\') {
-                conninfo += '\\';
-            }
-            conninfo += c;
-        }
-        conninfo += "' ";
-    }
-    return conninfo;
-}
 
 /// A connection beside the pool, which is opened when it is first needed. Threads can share it.
 /// A handler can need a mark while it holds a connection. If the mark's connection came from the pool, four such

@@ -73,7 +73,10 @@ private:
     /// Whether the SQL commits the transaction, or has a statement that commits by itself after a ROLLBACK.
     [[nodiscard]] bool may_commit(std::string_view sql) const {
         using idempotency::detail::take_keyword;
-        const std::vector<std::string_view> statements = idempotency::detail::statements_in(sql);
+        // The usual text has no semicolon, so its first word decides, and we need not read the rest.
+        const bool is_usual = watched_.status() == PQTRANS_INTRANS && sql.find(';') == std::string_view::npos;
+        const std::vector<std::string_view> statements =
+            is_usual ? std::vector{sql} : idempotency::detail::statements_in(sql);
         if (watched_.status() == PQTRANS_INERROR && statements.size() == 1) {  // even COMMIT rolls back then
             return false;
         }

@@ -9,6 +9,7 @@
 #include <memory>
 #include <new>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -18,7 +19,7 @@
 
 namespace idempotency::libpqxx::detail {
 
-/// Our prepared statements on one connection.
+/// What we have prepared for one connection: our statements, and its connection string.
 /// Behind a pooler such as PgBouncer, the next transaction can get another session. So nothing is prepared before
 /// see_process().
 class Prepared {
@@ -49,7 +50,7 @@ public:
 
     /// The first request on a connection prepares nothing, because it may be the only request, or a new attempt after
     /// our statements were dropped.
-    void begin_request() noexcept { is_on_ = is_direct_; }
+    void begin_request() noexcept { is_on_ = is_direct_.value_or(false); }
 
     /// Prepares a statement that is new, which takes a round trip.
     /// @return null if the statement has to be sent as text
@@ -66,6 +67,41 @@ public:
         send_and_wait(connection, timeout,
                       [&] { return PQsendPrepare(connection, name.c_str(), sql.c_str(), 0, nullptr) != 0; });
         return &names_.emplace(sql, std::move(name)).first->second;
+    }
+
+    /// Runs a statement as a transaction of its own, and prepares it if it comes for the second time. The first time
+    /// may be the only one, because some applications connect for each request.
+    /// @throws Error
+    Result run_alone(PGconn* connection, const protocol::Query& query, std::chrono::milliseconds timeout) {
+        if (is_given_up_ || sent_alone_.insert(query.sql).second) {
+            return execute(connection, query, timeout);
+        }
+        if (!is_direct_.has_value()) {
+            const Result process =
+                execute(connection, {"SELECT pg_catalog.pg_backend_pid()::pg_catalog.text"}, timeout);
+            see_process(connection, first_row(process).at(0).value());
+        }
+        begin_request();
+        try {
+            const std::string* const name = name_of(connection, query.sql, timeout);
+            return send_and_wait(connection, timeout, [&] { return Arguments(query).send(connection, name); });
+        } catch (const Error&) {
+            if (!is_given_up_) {
+                throw;
+            }
+        }
+        return execute(connection, query, timeout);  // the prepared statement was unusable, so it has done nothing
+    }
+
+    /// Whether we have stopped preparing, because a prepared statement may have become unusable.
+    [[nodiscard]] bool is_given_up() const noexcept { return is_given_up_; }
+
+    /// Calls conninfo_of() only once, because libpq copies all of its options for each call.
+    [[nodiscard]] const std::string& conninfo(PGconn* connection) {
+        if (conninfo_.empty()) {
+            conninfo_ = conninfo_of(connection);
+        }
+        return conninfo_;
     }
 
     /// Whether the error is about one of our names, and not about the work of a statement.
@@ -97,17 +133,22 @@ private:
         return 1;
     }
 
-    /// Stops preparing once the application has dropped prepared statements, because it will do so again.
+    /// Stops preparing once the application has dropped prepared statements, because it will do so again. Also stops
+    /// after "cached plan must not change result type", which can follow a new installation of our functions.
     void see(PGresult* result) noexcept {
         const std::string_view tag = PQcmdStatus(result);
         const char* const sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
         is_given_up_ |= tag == "DISCARD ALL" || tag == "DEALLOCATE ALL";
         is_given_up_ |= sqlstate != nullptr && is_about_name(sqlstate, PQresultErrorMessage(result));
+        const char* const source = PQresultErrorField(result, PG_DIAG_SOURCE_FUNCTION);
+        is_given_up_ |= source != nullptr && std::string_view(source) == "RevalidateCachedQuery";
     }
 
     std::map<std::string, std::string, std::less<>> names_;  ///< by the text of the statement
+    std::set<std::string> sent_alone_;                       ///< the texts that run_alone() has seen
+    std::string conninfo_;
     unsigned names_given_ = 0;
-    bool is_direct_ = false;
+    std::optional<bool> is_direct_;  ///< empty before see_process()
     bool is_on_ = false;
     bool is_given_up_ = false;
 };
@@ -125,9 +166,10 @@ public:
     }
 
     /// @param sqlstate_if_lost the SQLSTATE to throw if the connection is lost after the statements were sent
-    /// @throws Error of the first statement that has failed, or 40001 if that statement was no longer prepared, so that
-    /// the exchange tries again
+    /// @throws Error of the first statement that has failed, or 40001 if its preparation was unusable, so that the
+    /// exchange tries again
     std::vector<Result> run(const char* sqlstate_if_lost) {
+        const bool was_given_up = prepared_.is_given_up();
         try {
             std::vector<const std::string*> names;
             names.reserve(queries_.size());
@@ -136,7 +178,7 @@ public:
             }
             return exchange(names, sqlstate_if_lost);
         } catch (const Error& error) {
-            if (Prepared::is_about_name(error.sqlstate(), error.what())) {
+            if (prepared_.is_given_up() && !was_given_up) {
                 throw Error("40001", error.what());
             }
             throw;
