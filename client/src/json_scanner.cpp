@@ -40,7 +40,7 @@ private:
     /// Uses no recursion, because a document can be nested deeply enough to overflow the stack.
     bool nested_values() {
         std::string closers;  // the brackets that the open arrays and objects wait for
-        do {
+        while (true) {
             const bool is_member = closers.ends_with('}');
             if ((is_member && !(token('"') && rest_of_string() && token(':'))) || end()) {
                 return false;
@@ -59,8 +59,10 @@ private:
                     return false;
                 }
             }
-        } while (!closers.empty());
-        return true;
+            if (closers.empty()) {
+                return true;
+            }
+        }
     }
 
     bool scalar() noexcept {
