@@ -187,8 +187,10 @@ bool mentions_function(std::string_view sql, std::string_view name) {
 
 bool is_ordinary(std::string_view sql) {
     constexpr std::string_view keywords[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "WITH"};
-    return std::ranges::any_of(keywords, [&sql](std::string_view keyword) { return take_keyword(sql, keyword); }) &&
-           !mentions_function(sql, "_ADVISORY_") && !mentions_function(sql, "SET_CONFIG");
+    detail::skip_spaces_and_comments(sql);
+    const auto is_first = [sql](std::string_view word) { return is_keyword(sql.substr(0, word.size()), word); };
+    return std::ranges::any_of(keywords, is_first) && !mentions_function(sql, "_ADVISORY_") &&
+           !mentions_function(sql, "SET_CONFIG");
 }
 
 bool opens_transaction(std::string_view sql) { return take_keyword(sql, "BEGIN") || take_keyword(sql, "START"); }
