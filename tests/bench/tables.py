@@ -113,8 +113,13 @@ OWN_COMMITS = [replace(one, way=OWN) for one in (EXPRESS, DJANGO, LIBPQXX)]
 WITHOUT_KEY = [replace(one, keys="none") for one in (*OWN_COMMITS, STAGE, GO_MARKS_FIRST)]
 # The true factor of these variants is 1, so their row shows the error of the method.
 COPIES_OF_BASELINES = [replace(one.baseline(), is_copy=True) for one in WITHOUT_KEY]
-# What libraries.py counts: each library in its default mode.
+# What libraries.py counts: plain SQL, our two functions, and each library in its default mode.
 COUNTED = {
+    "SQL by hand, on our table": replace(STAGE, way="SQL on our table"),
+    "begin and complete": replace(STAGE, way="begin and complete"),
+    "The same with `idempotency_jsonb`": replace(
+        STAGE, way="begin and complete with idempotency_jsonb"
+    ),
     "`Stage`": STAGE,
     "`AtMostOnce`": MARKS_FIRST,
     "libpqxx": replace(LIBPQXX, way=OWN),
