@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import uuid
 
+import psycopg
 import pytest
 from sessions import EVERYTHING, PRINCIPAL, Database, Rows, Session, request_of
 
@@ -192,6 +193,16 @@ def test_a_lock_is_waited_for_by_sql(pair: Pair, database: Database, lock: str) 
     )
     assert usual == audited and usual[:5] in ("IK001", "55P03")
     assert not pair.usual.shortcuts
+
+
+def test_a_locked_attempt_is_left_to_sql(pair: Pair) -> None:
+    key, attempt = uuid.uuid4(), uuid.uuid4()
+    pair.usual.rows("SELECT idempotency_open(%s)", request_of(PRINCIPAL, key, attempt=attempt))
+    pair.owner.rows("BEGIN; SELECT FROM idempotency_keys FOR SHARE")
+    pair.set("lock_timeout = 20")
+    with pytest.raises(psycopg.errors.LockNotAvailable) as raised:
+        pair.usual.rows("SELECT idempotency_mark(%s, %s, %s, true)", PRINCIPAL, key, attempt)
+    assert 'SQL statement "UPDATE' in str(raised.value.diag.context)
 
 
 def test_a_trigger_counts_from_the_middle_of_a_request(pair: Pair) -> None:

@@ -144,7 +144,7 @@ bool complete(const char* schema, const StartedRow& started, const Uuid& princip
         if (const std::optional<TimestampTz> end = started.new_end()) {
             writer.set(Column::expires_at, TimestampTzGetDatum(*end));
         }
-        return writer.update();
+        return writer.update(started.is_attempt);
     });
 }
 
@@ -165,7 +165,7 @@ bool mark(const char* schema, Oid owner, const Uuid& principal_id, const Uuid& k
         if (!has_member(times, "case_expires")) {
             writer.set(Column::expires_at, TimestampTzGetDatum(DT_NOEND));
         }
-        return writer.update();
+        return writer.update(true);
     });
 }
 

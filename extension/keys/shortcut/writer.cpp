@@ -85,17 +85,18 @@ bool find_row(Relation table, Oid index_id, Snapshot snapshot, std::initializer_
     return is_found;
 }
 
-/// Locks a row FOR KEY SHARE SKIP LOCKED. A row with a newer version is refused, because the server would follow it to
-/// that version, and wait there in spite of SKIP LOCKED.
-bool try_lock_row(Relation table, TupleTableSlot* row) {
-    Snapshot dirty = new_dirty_snapshot();
-    if (!table_tuple_satisfies_snapshot(table, row, dirty) || has_met_writer(dirty)) {
-        return false;
-    }
+/// Locks a row as SELECT does with SKIP LOCKED.
+bool try_lock_row(Relation table, TupleTableSlot* row, LockTupleMode mode) {
     ItemPointerData position = row->tts_tid;
-    return table_tuple_lock(table, &position, GetActiveSnapshot(), row, GetCurrentCommandId(true), LockTupleKeyShare,
-                            LockWaitSkip, TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS,
-                            allocate_with_room<TM_FailureData>()) == TM_Ok;
+    return table_tuple_lock(table, &position, GetActiveSnapshot(), row, GetCurrentCommandId(true), mode, LockWaitSkip,
+                            TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS, allocate_with_room<TM_FailureData>()) == TM_Ok;
+}
+
+/// Refuses a row with a newer version, because FOR KEY SHARE would follow it there, and wait in spite of SKIP LOCKED.
+bool try_lock_principal(Relation principals, TupleTableSlot* row) {
+    Snapshot dirty = new_dirty_snapshot();
+    return table_tuple_satisfies_snapshot(principals, row, dirty) && !has_met_writer(dirty) &&
+           try_lock_row(principals, row, LockTupleKeyShare);
 }
 
 }  // namespace
@@ -178,19 +179,22 @@ bool Writer::insert_for(Relation principals, TupleTableSlot* principal) {
     const TransactionId xid = GetCurrentTransactionId();
     const uint32 token = SpeculativeInsertionLockAcquire(xid);
     table_tuple_insert_speculative(table_, row_, GetCurrentCommandId(true), 0, nullptr, token);
-    const bool stays = pg::index_speculative_row(indexes, executor_, row_) && try_lock_row(principals, principal);
+    const bool stays = pg::index_speculative_row(indexes, executor_, row_) && try_lock_principal(principals, principal);
     table_tuple_complete_speculative(table_, row_, token, stays);
     SpeculativeInsertionLockRelease(xid);
     CatalogCloseIndexes(indexes);
     return stays;
 }
 
-bool Writer::update() {
+// heap_update does not support its own option for not waiting, so we lock the row first.
+bool Writer::update(bool is_shared) {
     CheckCmdReplicaIdentity(table_, CMD_UPDATE);
+    if (is_shared && !try_lock_row(table_, found_, LockTupleNoKeyExclusive)) {
+        return false;
+    }
     ExecStoreVirtualTuple(row_);
     pg::IndexesToUpdate needed{};
-    if (pg::update_without_waiting(table_, &found_->tts_tid, row_, allocate_with_room<TM_FailureData>(), &needed) !=
-        TM_Ok) {
+    if (pg::update_row(table_, &found_->tts_tid, row_, allocate_with_room<TM_FailureData>(), &needed) != TM_Ok) {
         return false;
     }
     if (needed != pg::no_indexes) {

@@ -39,8 +39,9 @@ public:
     [[nodiscard]] bool insert(const Uuid& principal_id);
 
     /// Replaces the row that find() has found with the columns.
-    /// @return false if the row is locked, or has changed since
-    [[nodiscard]] bool update();
+    /// @param is_shared false if this transaction has inserted the row, so that nobody else can lock it
+    /// @return false if another transaction has locked the row, or has changed it since
+    [[nodiscard]] bool update(bool is_shared);
 
     [[nodiscard]] Oid table_id() const noexcept { return tables_.keys; }
     /// The ctid of the new row.
