@@ -37,7 +37,7 @@ protocol::Query find_schema() {
         WHERE proname IN ('idempotency_open', 'idempotency_version', 'idempotency_begin_request')
         ORDER BY proname = 'idempotency_open' DESC, proname = 'idempotency_version' DESC,
           is_usable DESC, pg_catalog.pg_function_is_visible(oid) DESC,
-          pronamespace::pg_catalog.regnamespace::pg_catalog.text = 'idempotency' DESC
+          pronamespace::pg_catalog.regnamespace::pg_catalog.text = 'idempotency' DESC, pronamespace
         LIMIT 1)"};
 }
 
@@ -48,7 +48,7 @@ protocol::Query find_current_schema() {
         WHERE proname = 'idempotency_open'
         ORDER BY pg_catalog.has_schema_privilege(pronamespace, 'USAGE') DESC,
           pg_catalog.pg_function_is_visible(oid) DESC,
-          pronamespace::pg_catalog.regnamespace::pg_catalog.text = 'idempotency' DESC)"};
+          pronamespace::pg_catalog.regnamespace::pg_catalog.text = 'idempotency' DESC, pronamespace)"};
 }
 
 Installation installation_in(const protocol::Values& row, bool is_binary) {

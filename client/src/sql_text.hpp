@@ -6,7 +6,7 @@
 
 namespace idempotency {
 
-/// A quick test for the usual statements. If it returns true, all other functions in this file return false.
+/// A quick test for the usual statements. If it returns true, the statement does nothing that this file looks for.
 [[nodiscard]] bool is_ordinary(std::string_view sql);
 
 [[nodiscard]] bool opens_transaction(std::string_view sql);
