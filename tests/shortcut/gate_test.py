@@ -6,6 +6,7 @@ Each test makes a change while two sessions are open, of which only one can take
 from __future__ import annotations
 
 import json
+import os
 import uuid
 
 import psycopg
@@ -203,6 +204,43 @@ def test_a_locked_attempt_is_left_to_sql(pair: Pair) -> None:
     with pytest.raises(psycopg.errors.LockNotAvailable) as raised:
         pair.usual.rows("SELECT idempotency_mark(%s, %s, %s, true)", PRINCIPAL, key, attempt)
     assert 'SQL statement "UPDATE' in str(raised.value.diag.context)
+
+
+def test_a_locked_toast_table_is_left_to_sql(pair: Pair) -> None:
+    toast = "SELECT reltoastrelid::regclass::text FROM pg_class WHERE relname = 'idempotency_keys'"
+    ((name,),) = pair.owner.rows(toast)
+    pair.owner.rows(f"BEGIN; REINDEX TABLE {name}")
+    pair.set("idempotency.wait_timeout = 20; SET statement_timeout = '1min'")
+    begin = "SELECT idempotency_begin(%s, %s, %s, sha256('a'))"
+    assert pair.usual.outcome(begin, PRINCIPAL, uuid.uuid4(), os.urandom(9000).hex())[:5] == "IK001"
+
+
+def test_an_uncommitted_response_is_not_replayed(pair: Pair) -> None:
+    key = uuid.uuid4()
+    pair.owner.rows("BEGIN")
+    pair.owner.rows(BEGIN, PRINCIPAL, key)
+    pair.owner.rows(COMPLETE, PRINCIPAL, key)
+    pair.set("idempotency.wait_timeout = 20")
+    assert pair.usual.outcome(BEGIN, PRINCIPAL, key)[:5] == "IK001"
+
+
+def test_a_mark_after_the_response_makes_no_open_case(pair: Pair) -> None:
+    session, key, attempt = pair.usual, uuid.uuid4(), uuid.uuid4()
+    request = request_of(PRINCIPAL, key, attempt=attempt)
+    ((claim,),) = session.rows("SELECT claim::text FROM idempotency_open(%s)", request)
+    session.rows("""SELECT idempotency_close(%s, '{"status": 403}')""", claim)
+    session.rows("SELECT idempotency_mark(%s, %s, %s, true)", PRINCIPAL, key, attempt)
+    row = "SELECT response_status, isfinite(expires_at) FROM idempotency_keys"
+    assert pair.owner.rows(row) == [(101, True)]
+
+
+def test_a_principal_in_use_costs_no_dead_row(pair: Pair) -> None:
+    inserts = "SELECT pg_stat_get_xact_tuples_inserted('idempotency_keys'::regclass)"
+    pair.owner.rows("BEGIN; UPDATE principals SET id = id")
+    pair.usual.rows("BEGIN")
+    ((before,),) = pair.usual.rows(inserts)
+    pair.usual.rows(BEGIN, PRINCIPAL, uuid.uuid4())
+    assert pair.usual.rows(inserts) == [(before + 1,)]
 
 
 def test_a_trigger_counts_from_the_middle_of_a_request(pair: Pair) -> None:

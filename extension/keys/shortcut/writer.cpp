@@ -92,11 +92,16 @@ bool try_lock_row(Relation table, TupleTableSlot* row, LockTupleMode mode) {
                             TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS, allocate_with_room<TM_FailureData>()) == TM_Ok;
 }
 
-/// Refuses a row with a newer version, because FOR KEY SHARE would follow it there, and wait in spite of SKIP LOCKED.
-bool try_lock_principal(Relation principals, TupleTableSlot* row) {
+/// Whether nobody has updated or deleted a row, not even in an open transaction.
+bool is_latest_version(Relation table, TupleTableSlot* row) {
     Snapshot dirty = new_dirty_snapshot();
-    return table_tuple_satisfies_snapshot(principals, row, dirty) && !has_met_writer(dirty) &&
-           try_lock_row(principals, row, LockTupleKeyShare);
+    return table_tuple_satisfies_snapshot(table, row, dirty) && !has_met_writer(dirty);
+}
+
+/// FOR KEY SHARE follows a row to its newer version, and waits there in spite of SKIP LOCKED if that one is being
+/// deleted. So we look again just before we lock. A wait then needs both an update and a deletion between these calls.
+bool try_lock_principal(Relation principals, TupleTableSlot* row) {
+    return is_latest_version(principals, row) && try_lock_row(principals, row, LockTupleKeyShare);
 }
 
 }  // namespace
@@ -162,7 +167,7 @@ bool Writer::insert(const Uuid& principal_id) {
     const bool is_inserted =
         allows(principals, {principals->rd_rel->relowner, ACL_SELECT | ACL_SELECT_FOR_UPDATE}) &&
         find_row(principals, tables_.principals_index, GetActiveSnapshot(), {principal_id}, principal) &&
-        insert_for(principals, principal);
+        is_latest_version(principals, principal) && insert_for(principals, principal);
     ExecDropSingleTupleTableSlot(principal);
     table_close(principals, NoLock);
     if (!is_inserted) {
