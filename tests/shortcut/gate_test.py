@@ -228,7 +228,7 @@ def test_a_mark_after_the_response_makes_no_open_case(pair: Pair) -> None:
     session, key, attempt = pair.usual, uuid.uuid4(), uuid.uuid4()
     request = request_of(PRINCIPAL, key, attempt=attempt)
     ((claim,),) = session.rows("SELECT claim::text FROM idempotency_open(%s)", request)
-    session.rows("""SELECT idempotency_close(%s, '{"status": 403}')""", claim)
+    session.rows("""SELECT idempotency_close(%s, '{"status": 418}')""", claim)
     session.rows("SELECT idempotency_mark(%s, %s, %s, true)", PRINCIPAL, key, attempt)
     row = "SELECT response_status, isfinite(expires_at) FROM idempotency_keys"
     assert pair.owner.rows(row) == [(101, True)]

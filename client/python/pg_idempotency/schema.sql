@@ -3094,9 +3094,12 @@ BEGIN
         'response', 'status', 'an integer of three digits');
     END IF;
     status := (response -> 'status')::integer;
-    IF response @> '{"final": true}' AND (status / 100 <> 4 OR status IN (401, 428, 429)) THEN
-      PERFORM @extschema@.idempotency_refuse_member(
-        'response', 'final', 'left out unless the status is a 4xx other than 401, 428 and 429');
+    -- Each transaction prepares every condition that it reaches, so the rare ones are nested.
+    IF response @> '{"final": true}' THEN
+      IF status / 100 <> 4 OR status IN (401, 428, 429) THEN
+        PERFORM @extschema@.idempotency_refuse_member(
+          'response', 'final', 'left out unless the status is a 4xx other than 401, 428 and 429');
+      END IF;
     END IF;
     given := @extschema@.idempotency_given_headers(
       coalesce(nullif(response -> 'headers', 'null'), '{}'));
@@ -3109,11 +3112,12 @@ BEGIN
   IF NOT @extschema@.idempotency_has_marker(body) THEN
     BEGIN
       -- A body that is far too long to be stored is treated as binary, which saves a copy.
-      content := CASE
-        WHEN length(body) <= 64 * 1024 * 1024
-          OR length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text))
-        THEN convert_from(body, 'UTF8')
-      END;
+      IF length(body) <= 64 * 1024 * 1024 THEN
+        content := convert_from(body, 'UTF8');
+      ELSIF length(body) <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text))
+      THEN
+        content := convert_from(body, 'UTF8');
+      END IF;
     EXCEPTION WHEN data_exception THEN
       NULL; -- the body is not UTF-8, so it is binary
     END;
@@ -3171,8 +3175,10 @@ BEGIN
   END IF;
 
   -- idempotency_end counts the body itself, but a sealed body may be compressed.
-  IF (response -> 'size') > to_jsonb(length(body)) AND NOT coalesce(is_secret, false) THEN
-    ignored := @extschema@.idempotency_check_size((response -> 'size')::integer);
+  IF response ? 'size' THEN
+    IF (response -> 'size') > to_jsonb(length(body)) AND NOT coalesce(is_secret, false) THEN
+      ignored := @extschema@.idempotency_check_size((response -> 'size')::integer);
+    END IF;
   END IF;
   ending := @extschema@.idempotency_end(principal, id, status,
     nullif(content, ''), CASE WHEN content IS NULL THEN body END, given, is_secret,
@@ -3672,8 +3678,11 @@ BEGIN
     END;
   END IF;
   -- Without headers a body is always printed by jsonb, where large exponents could fill the memory.
-  IF given IS NULL AND id IS NOT NULL AND is_secret IS NOT TRUE AND body ~ '[eE][-+]?[0-9]{3}' THEN
-    ignored := @extschema@.idempotency_check_size(@extschema@.idempotency_printed_size(body::json));
+  IF given IS NULL THEN
+    IF id IS NOT NULL AND is_secret IS NOT TRUE AND body ~ '[eE][-+]?[0-9]{3}' THEN
+      ignored :=
+        @extschema@.idempotency_check_size(@extschema@.idempotency_printed_size(body::json));
+    END IF;
   END IF;
   named_id := document ->> 'id';
   IF resource_id IS NULL AND length(named_id) = 36 THEN
@@ -3729,11 +3738,11 @@ BEGIN
   -- Authorization is a credential, so only the first response has it.
   whole := jsonb_strip_nulls(jsonb_build_object('headers', headers::jsonb - 'Authorization',
     'body', body, 'base64', encode(binary_body, 'base64')));
-  IF NOT has_effect
-    AND (status / 100 = 3 OR status < 300 AND @extschema@.idempotency_is_page(given))
-  THEN
-    RETURN (true, headers, NULL::text,
-      @extschema@.idempotency_store_page(principal, id, status, whole, resource_id, claim));
+  IF NOT has_effect THEN
+    IF status / 100 = 3 OR status < 300 AND @extschema@.idempotency_is_page(given) THEN
+      RETURN (true, headers, NULL::text,
+        @extschema@.idempotency_store_page(principal, id, status, whole, resource_id, claim));
+    END IF;
   END IF;
   RETURN (true, headers, NULL::text,
     @extschema@.idempotency_store(principal, id, -status, whole, resource_id, expiry, claim));
@@ -5471,18 +5480,12 @@ DECLARE
   id uuid := claim ->> 'key';
   is_secret boolean := response @> '{"secret": true}';
   is_success boolean := @extschema@.idempotency_succeeds(status, given);
-  kind text := CASE
-    WHEN is_success AND (status >= 300 OR @extschema@.idempotency_is_page(given)) THEN 'page'
-    WHEN is_success THEN 'success'
-    WHEN @extschema@.idempotency_is_final_error(
-      status, given, is_secret, response @> '{"final": true}') THEN 'final_error'
-    ELSE 'other'
-  END;
+  kind text;
+  size numeric :=
+    greatest(octet_length(body), length(binary_body), (response ->> 'size')::numeric, 0);
   can_be_stored boolean := status >= 200
     AND (is_success OR NOT is_secret)
-    AND NOT response @> '{"incomplete": true}'
-    AND greatest(octet_length(body), length(binary_body), (response ->> 'size')::numeric, 0)
-      <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text));
+    AND NOT response @> '{"incomplete": true}';
   has_mark boolean;
   verdict text;
   times jsonb;
@@ -5492,6 +5495,24 @@ DECLARE
   reply @extschema@.idempotency_next;
   ignored text;
 BEGIN
+  IF size > 64 * 1024 * 1024 OR NOT @extschema@.idempotency_setting_is('response_limit', '64MB')
+  THEN
+    can_be_stored := can_be_stored
+      AND size <= pg_size_bytes(@extschema@.idempotency_setting('response_limit'::text));
+  END IF;
+  -- With one CASE, each success would also prepare the long test for an error.
+  IF is_success THEN
+    kind := CASE
+      WHEN status >= 300 OR @extschema@.idempotency_is_page(given) THEN 'page'
+      ELSE 'success'
+    END;
+  ELSIF @extschema@.idempotency_is_final_error(
+    status, given, is_secret, response @> '{"final": true}')
+  THEN
+    kind := 'final_error';
+  ELSE
+    kind := 'other';
+  END IF;
   ignored := set_config('app.principal', principal::text, true);
   -- FOR UPDATE waits for a mark that is about to commit.
   SELECT k.response_status = 101, k.ctid, k.response_body INTO has_mark, place, times
