@@ -44,7 +44,8 @@ private:
     bool in_trigger_ = false;
 };
 
-/// The server could not parse or plan our statement. Code of the table's owner, such as an index expression, can raise the same SQLSTATEs.
+/// The server could not parse or plan our statement. Code of the table's owner, such as an index expression, can raise
+/// the same SQLSTATEs.
 bool shows_unexpected_table(const ErrorData& error) {
     switch (error.sqlerrcode) {
         case ERRCODE_UNDEFINED_TABLE:
@@ -66,13 +67,15 @@ bool shows_unexpected_table(const ErrorData& error) {
     }
 }
 
-/// A partition for the key was made while its row was on the way to the default partition. A check constraint would have a name.
+/// A partition for the key was made while its row was on the way to the default partition. A check constraint would
+/// have a name.
 bool shows_new_partition(const pg::ServerError& error) {
     return error.sqlstate() == ERRCODE_CHECK_VIOLATION && error.data() != nullptr &&
            error.data()->constraint_name == nullptr;
 }
 
-/// Two requests inserted the key at the same moment, while somebody builds a unique index on it. ON CONFLICT does not know such an index yet.
+/// Two requests inserted the key at the same moment, while somebody builds a unique index on it. ON CONFLICT does not
+/// know such an index yet.
 bool shows_new_index(const pg::ServerError& error) {
     return error.sqlstate() == ERRCODE_UNIQUE_VIOLATION && error.data() != nullptr && error.data()->detail != nullptr &&
            std::strstr(error.data()->detail, "(principal_id, key)=") != nullptr;
@@ -191,8 +194,8 @@ StoredKey stored_key_of(const KeyColumns& row, std::optional<Datum> request_sha2
 
 }  // namespace
 
-// The owner of the table decides the types of its columns, and the caller's search_path may find other operators. So the statements name every
-// schema, and cast each column that they read to the type that the code expects.
+// The owner of the table decides the types of its columns, and the caller's search_path may find other operators. So
+// the statements name every schema, and cast each column that they read to the type that the code expects.
 
 std::uint64_t KeyTable::search(pg::Statement& statement, pg::Parameters parameters, pg::Sees sees) const {
     if (!spi_) {
@@ -294,7 +297,8 @@ std::optional<StartedRow> KeyTable::insert(const Request& request) const {
         started.table = table;
         started.position = *reinterpret_cast<ItemPointer>(DatumGetPointer(*pg::column(2)));
     }
-    // While it waited for the table, sql/portable may have taken the place of the extension. Its functions do not know this key.
+    // While it waited for the table, sql/portable may have taken the place of the extension. Its functions do not know
+    // this key.
     (void)schema_of(function_);
     return started;
 }
@@ -396,7 +400,10 @@ std::optional<LockedAttempt> KeyTable::lock_attempt(const Uuid& principal_id, co
     if (search(*statement.for_key(schema_, key), {principal_id, key, attempt}) == 0) {
         return std::nullopt;
     }
-    return LockedAttempt{is_true(1), {.called_at = time_or_infinity(pg::column(2)), .expires_at = time_or_infinity(pg::column(3)), .is_attempt = true}};
+    return LockedAttempt{is_true(1),
+                         {.called_at = time_or_infinity(pg::column(2)),
+                          .expires_at = time_or_infinity(pg::column(3)),
+                          .is_attempt = true}};
 }
 
 bool KeyTable::complete(const StartedRow& started, const Uuid& principal_id, const Uuid& key,

@@ -44,7 +44,7 @@ def connection() -> Iterator[Connection]:
 
 
 def new_request() -> Request:
-    return Request(USERS[0], new_key(), REQUEST_BODY, b'{"id": 1}')
+    return Request(USERS[0], new_key(), REQUEST_BODY, b'{"id": 1}', has_extension=False)
 
 
 @pytest.mark.parametrize("send", USUAL_WAYS)

@@ -234,7 +234,10 @@ def print_transaction_ids() -> None:
         with psycopg.connect(database.conninfo, autocommit=True) as connection:
             for send in (without_key, by_protocol, with_own_commits):
                 (before,) = database.row(next_id)
-                send(connection, Request(USERS[0], new_key(), REQUEST_BODY, b"{}"))
+                send(
+                    connection,
+                    Request(USERS[0], new_key(), REQUEST_BODY, b"{}", has_extension=True),
+                )
                 print(f"Transaction ids, {send.__name__}: {database.row(next_id)[0] - before}")
 
 

@@ -32,7 +32,7 @@ def test_no_instruction_depends_on_the_size_of_a_structure(tmp_path: Path) -> No
     for header, names in STRUCTURES.items():
         text = (headers / header).read_text()
         for name in names:
-            text, count = re.subn(rf"^}}\s*{name};", rf"void *added[4]; \g<0>", text, flags=re.M)
+            text, count = re.subn(rf"^}}\s*{name};", r"void *added[4]; \g<0>", text, flags=re.M)
             assert count == 1, name
         (headers / header).write_text(text)
     assert machine_code(headers) == before
