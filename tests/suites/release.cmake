@@ -31,7 +31,7 @@ suite(sanitizers.client SECONDS 1490 BUILDS extension INSTALLS @cpp @boost @head
 
 # Each allocation and each call of the server can fail. Random sessions leave no second effect, no lock and no broken
 # index.
-suite(anomalies SECONDS 480 BUILDS extension extension_anomalies INSTALLS @pytest @headers
+suite(anomalies SECONDS 360 BUILDS extension extension_anomalies INSTALLS @pytest @headers
   RUNS tests/faults/anomalies/run.sh)
 suite(sessions SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/faults/sessions.py)
 suite(portable_sessions SECONDS 60 BUILDS extension INSTALLS @pytest RUNS tests/faults/sessions.py 60 portable)

@@ -26,7 +26,7 @@ Structure* allocate_with_room() {
 
 /// A snapshot that also sees uncommitted rows, and tells afterwards which open transaction has written the row.
 Snapshot new_dirty_snapshot() {
-    Snapshot dirty = allocate_with_room<SnapshotData>();
+    auto* const dirty = allocate_with_room<SnapshotData>();
     InitDirtySnapshot(*dirty);
     return dirty;
 }
