@@ -26,6 +26,7 @@ from sessions import EVERYTHING, Database, Server, Session, request_of, run
 PRINCIPALS = [uuid.UUID(int=number) for number in range(2, 10)]
 LEVELS = ["READ COMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 EXPECTED_ERRORS = {"40001", "40P01", "23503", "55P03", "IK001", "IK008"}
+SEALED_KEY = "the key is stored under another secret"  # idempotency_begin, after a service has won
 MAINTENANCE = [
     "REINDEX TABLE CONCURRENTLY idempotency_keys",
     "VACUUM ANALYZE idempotency_keys",
@@ -92,6 +93,10 @@ def with_own_commits(session: Session, ids: Ids) -> None:
         session.rows(close, claim, body().encode())
 
 
+def is_expected(error: psycopg.Error) -> bool:
+    return error.sqlstate in EXPECTED_ERRORS or error.diag.message_primary == SEALED_KEY
+
+
 class Race:
     def __init__(self, database: Database) -> None:
         self.database = database
@@ -133,7 +138,7 @@ class Race:
                 if self.may_crash and (session is None or session.connection.closed):
                     session = None
                     self.is_over.wait(0.05)
-                elif error.sqlstate not in EXPECTED_ERRORS:
+                elif not is_expected(error):
                     raise
 
     def maintain(self) -> None:
@@ -152,7 +157,9 @@ class Race:
         wait_until(lambda: is_ready(self.database.conninfo), "the server has recovered")
         self.await_requests(100)
 
-    def run(self, more_work: list[Callable[[Session], None]]) -> None:
+    def run(
+        self, more_work: list[Callable[[Session], None]], until: Callable[[], bool] = lambda: True
+    ) -> None:
         end = time.monotonic() + float(os.environ.get("RACE_SECONDS", 0))
         with ThreadPoolExecutor(max_workers=10) as threads:
             works = [self.request] * 5 + [self.replace_principal, *more_work]
@@ -165,6 +172,7 @@ class Race:
                     self.maintain()
                     self.crash()
                     if time.monotonic() > end:
+                        wait_until(lambda: self.is_over.is_set() or until(), "each side has won")
                         break
             finally:
                 self.is_over.set()
@@ -238,7 +246,15 @@ def test_services_of_2_0_race_too(
     post = service.start(race.database.conninfo)
     statuses: set[int] = set()
 
-    race.run([lambda _: statuses.add(post(*race.next_ids()))] * 2)
+    def lose_or_win(_: Session) -> None:
+        statuses.add(post(*race.next_ids()))
+
+    def win_and_let_sql_follow(session: Session) -> None:
+        ids = PRINCIPALS[-1], uuid.uuid4()
+        statuses.add(post(*ids))
+        in_one_transaction(session, ids)
+
+    race.run([lose_or_win, lose_or_win, win_and_let_sql_follow], until=lambda: 422 in statuses)
 
     assert {201, 422} <= statuses  # it has won some keys, and lost others
     assert_sound(race.database.connect("postgres"))
