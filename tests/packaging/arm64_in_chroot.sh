@@ -43,7 +43,8 @@ compile_as_one() { # NAME FILE...
 # The unit tests that read bytes and numbers, with the fingerprint vectors.
 build_unit_tests() {
   compile_as_one core client/core/*.cpp
-  compile_as_one protocol client/src/{,detail/,one_transaction/,own_commits/}*.cpp
+  compile_as_one protocol client/src/{adapters,base,exchange,fingerprint,http,log,retry,sealing,sql_text,store}/*.cpp \
+    client/src/{one_transaction,own_commits}/*.cpp
   compile_as_one tests \
     tests/unit/{canonical_json,fingerprint,http_fingerprint,key,sealing,sql_text,uuid,vectors}_test.cpp
   "${compiler[@]}" "$work"/*.o -lgmock -lgtest_main -lgtest -lcrypto -lz -o "$work/unit_tests"

@@ -72,10 +72,10 @@ stat --format='%s %n' "${sources[@]}" | sort -rn | cut -d ' ' -f 2 |
 # In Drogon's advice, it takes a move beside a parameter pack for two moves. MAJOR, MINOR and PATCH are Drogon's version.
 findings=$(cppcheck --quiet --inline-suppr --std=c++20 --enable=warning,style,performance,portability --template='{file}:{line}: {id}: {message}' \
   --suppress=useStlAlgorithm --suppress=shadowFunction --suppress=constParameterCallback:extension/settings.cpp \
-  --suppress=unusedStructMember:{extension/settings.cpp,extension/keys/started_keys.cpp,client/src/libpq/rows.cpp} --suppress=passedByValue:client/src/service.cpp \
+  --suppress=unusedStructMember:{extension/settings.cpp,extension/keys/started_keys.cpp,client/src/libpq/rows.cpp} --suppress=passedByValue:client/src/exchange/service.cpp \
   --suppress=noExplicitConstructor:client/include/idempotency/transaction.hpp --suppress=noExplicitConstructor:extension/pg/spi.hpp \
   --suppress=unreadVariable:client/src/libpq/per_process.hpp --suppress=knownConditionTrueFalse:extension/pg/local_settings.hpp \
-  --suppress=variableScope:client/src/service.cpp --suppress=constParameter:client/include/idempotency/adapters/detail/httplib/routes.hpp \
+  --suppress=variableScope:client/src/exchange/service.cpp --suppress=constParameter:client/include/idempotency/adapters/detail/httplib/routes.hpp \
   --suppress=accessMoved:client/include/idempotency/adapters/detail/drogon/advice.hpp \
   -DPQXX_VERSION_MAJOR=7 -DPQXX_VERSION_MINOR=0 -DMAJOR=1 -DMINOR=9 -DPATCH=13 '-DCppAsString2(x)=#x' \
   -DPG_VERSION_NUM=180000 -DIDEMPOTENCY_EXPORT= -DIDEMPOTENCY_HIDDEN= -Iclient -Iclient/include -Iclient/src -I"$build/doctor" -Iextension -Isql -iclient/examples \

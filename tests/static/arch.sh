@@ -32,7 +32,7 @@ public_headers_are_self_contained() {
 }
 # Values travel as parameters. These files join SQL from text, but only with numbers, constants and quoted names.
 joins_sql='client/include/idempotency/adapters/detail/libpqxx/(checks|savepoint|session)\.hpp|client/examples/orders/demo_behaviour\.cpp'
-joins_sql+='|client/src/(deferred_checks|installation|log_text|store|libpq/local_state|libpq/session_defaults|libpq/message)\.cpp|client/src/libpq/version_check\.hpp|extension/keys/(cleanup|version_check)\.cpp'
+joins_sql+='|client/src/(store/[a-z_]+|log/log_text|libpq/local_state|libpq/session_defaults|libpq/message)\.cpp|client/src/libpq/version_check\.hpp|extension/keys/(cleanup|version_check)\.cpp'
 sql_word='(SELECT|INSERT|UPDATE|DELETE|CREATE|ALTER|DROP|TRUNCATE|LOCK|CALL|DO|SET|FROM|WHERE|VALUES|RAISE)'
 sql_is_not_joined_from_values() {
   (cd "$1" && find client extension -name '*.cpp' -o -name '*.hpp' | sort |
@@ -83,7 +83,7 @@ layers_see() { # PART FINDING FILE LINES: with these lines at the end of a file,
 package=client/python/pg_idempotency
 layers_see extension 'begin.cpp (keys) imports http/end_request.hpp' extension/keys/begin.cpp '#include "http/end_request.hpp"'
 layers_see extension 'pg/spi.cpp (pg) imports settings.hpp' extension/pg/spi.cpp '#include "settings.hpp"'
-layers_see cpp 'store.cpp (protocol) imports libpq/pipeline.hpp' client/src/store.cpp '#include "libpq/pipeline.hpp"'
+layers_see cpp 'store.cpp (protocol) imports libpq/pipeline.hpp' client/src/store/store.cpp '#include "libpq/pipeline.hpp"'
 layers_see cpp 'other guarantee' client/src/one_transaction/steps.cpp '#include "own_commits/waiting.hpp"'
 layers_see node 'transaction/pool.js (transaction) imports exchange/store.js' client/node/src/transaction/pool.js "require('../exchange/store.js');"
 layers_see node 'cycle: .*exchange/route.js' client/node/src/exchange/route.js "require('./exchange');"

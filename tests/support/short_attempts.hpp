@@ -4,7 +4,7 @@
 
 #include <chrono>
 
-#include "src/retry.hpp"
+#include "src/retry/retry.hpp"
 
 /// While this object lives, every attempt counts as short, until a test sets another limit.
 class ShortAttempts {

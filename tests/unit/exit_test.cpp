@@ -6,8 +6,8 @@
 
 #include "core/http_fingerprint.hpp"
 #include "idempotency/detail/deferred_checks.hpp"
-#include "src/request_ids.hpp"
-#include "src/sealing.hpp"
+#include "src/http/request_ids.hpp"
+#include "src/sealing/sealing.hpp"
 
 namespace exit_test {
 

@@ -1,5 +1,5 @@
 // The check of a response's JSON, and the reading of single members.
-#include "src/json_scanner.hpp"
+#include "src/base/json_scanner.hpp"
 
 #include <gtest/gtest.h>
 
@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "src/response_checks.hpp"
+#include "src/http/response_checks.hpp"
 
 namespace idempotency {
 namespace {

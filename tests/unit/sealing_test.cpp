@@ -1,5 +1,5 @@
 // The format of sealed rows against tests/vectors/sealing.json, and where a service gets its secret.
-#include "src/sealing.hpp"
+#include "src/sealing/sealing.hpp"
 
 #include <cstdlib>
 #include <fstream>
@@ -9,8 +9,8 @@
 #include "exchange_fixture.hpp"
 #include "idempotency/at_most_once.hpp"
 #include "idempotency/core/fingerprint.hpp"
-#include "src/header_text.hpp"
-#include "src/sealed_request.hpp"
+#include "src/http/header_text.hpp"
+#include "src/sealing/sealed_request.hpp"
 
 namespace exchange_test::with_sealing {
 

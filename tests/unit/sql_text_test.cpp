@@ -6,7 +6,7 @@
 #include <nlohmann/json.hpp>
 
 #include "idempotency/detail/sql_text.hpp"
-#include "src/sql_text.hpp"
+#include "src/sql_text/sql_text.hpp"
 
 namespace {
 

@@ -1,5 +1,5 @@
 // Who is to blame if Operation::statement cannot read a value: the client, or a row of the application.
-#include "src/statement.hpp"
+#include "src/store/statement.hpp"
 
 #include <gtest/gtest.h>
 

@@ -7,8 +7,8 @@
 
 #include "idempotency/core/key.hpp"
 #include "exchange_fixture.hpp"
-#include "src/log_text.hpp"
-#include "src/sql_text.hpp"
+#include "src/log/log_text.hpp"
+#include "src/sql_text/sql_text.hpp"
 
 namespace exchange_test {
 namespace {

@@ -5,8 +5,8 @@
 
 #include <cerrno>
 
-#include "request_ids.hpp"
-#include "sql_text.hpp"
+#include "http/request_ids.hpp"
+#include "sql_text/sql_text.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {

@@ -5,7 +5,7 @@
 #include <string_view>
 #include <utility>
 
-#include "request_ids.hpp"
+#include "http/request_ids.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {

@@ -3,7 +3,7 @@
 
 #include <memory>
 
-#include "store.hpp"
+#include "store/store.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {

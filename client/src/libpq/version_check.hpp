@@ -6,8 +6,8 @@
 #include <string>
 
 #include "idempotency/error.hpp"
-#include "installation.hpp"
-#include "program_error.hpp"
+#include "store/installation.hpp"
+#include "base/program_error.hpp"
 
 namespace idempotency {
 

@@ -4,7 +4,7 @@
 #include "idempotency/core/sqlstate.hpp"
 #include "exchange.hpp"
 #include "idempotency/detail/failover.hpp"
-#include "retry.hpp"
+#include "retry/retry.hpp"
 
 namespace idempotency::protocol {
 namespace {

@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "program_error.hpp"
-#include "response_checks.hpp"
+#include "base/program_error.hpp"
+#include "http/response_checks.hpp"
 
 namespace idempotency {
 

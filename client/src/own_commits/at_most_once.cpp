@@ -5,10 +5,10 @@
 #include <utility>
 
 #include "at_most_once_state.hpp"
-#include "call.hpp"
-#include "log_text.hpp"
-#include "retry.hpp"
-#include "store.hpp"
+#include "exchange/call.hpp"
+#include "log/log_text.hpp"
+#include "retry/retry.hpp"
+#include "store/store.hpp"
 
 namespace idempotency {
 namespace {

@@ -10,7 +10,7 @@ case $1 in
   cpp)
     # As one unit, the files read the standard headers only once. The linker drops what messages do not need.
     printf '#include "%s"\n' client/core/{hex,key,key_parameters,sha256,uuid}.cpp \
-      client/src/{installation,libpq/message}.cpp tests/docs/messages/consumer.cpp >"$folder/all.cpp"
+      client/src/{store/installation,libpq/message}.cpp tests/docs/messages/consumer.cpp >"$folder/all.cpp"
     # shellcheck disable=SC2046
     g++ -std=c++23 -O0 -Wall -Wextra -fsanitize=address,undefined -fno-sanitize-recover=all \
       -I. -Iclient -Iclient/include -Iclient/src "$folder/all.cpp" -o "$folder/$1" \

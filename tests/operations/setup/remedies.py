@@ -264,7 +264,7 @@ OF_LIBRARIES = {
         "To install",
         EMPTY,
         lost="replay monitor",
-        said_by=f"cat '{ROOT}/client/src/program_error.hpp'",
+        said_by=f"cat '{ROOT}/client/src/base/program_error.hpp'",
         hint='"(migrations/migrate [a-z]+) DATABASE(.*?)"',
         typed_as="$ {} dbname=shop {}",
         decision=GRANTS,

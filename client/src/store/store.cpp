@@ -13,13 +13,13 @@
 
 #include "core/final_status.hpp"
 #include "core/hex.hpp"
-#include "header_text.hpp"
+#include "http/header_text.hpp"
 #include "idempotency/core/key.hpp"
-#include "json_scanner.hpp"
-#include "json_object.hpp"
-#include "program_error.hpp"
-#include "request_ids.hpp"
-#include "response_checks.hpp"
+#include "base/json_scanner.hpp"
+#include "base/json_object.hpp"
+#include "base/program_error.hpp"
+#include "http/request_ids.hpp"
+#include "http/response_checks.hpp"
 #include "statement.hpp"
 
 namespace idempotency::store {

@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "idempotency/service.hpp"
-#include "sealing.hpp"
-#include "store.hpp"
+#include "sealing/sealing.hpp"
+#include "store/store.hpp"
 #include "turns.hpp"
 
 namespace idempotency::protocol {

@@ -5,9 +5,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "header_text.hpp"
-#include "json_scanner.hpp"
-#include "store.hpp"
+#include "http/header_text.hpp"
+#include "base/json_scanner.hpp"
+#include "store/store.hpp"
 
 namespace idempotency::sealing {
 namespace {

@@ -14,9 +14,9 @@
 
 #include "idempotency/context.hpp"
 #include "idempotency/error.hpp"
-#include "sealed_request.hpp"
+#include "sealing/sealed_request.hpp"
 #include "service.hpp"
-#include "store.hpp"
+#include "store/store.hpp"
 
 namespace idempotency::protocol {
 

@@ -3,8 +3,8 @@
 
 #include <utility>
 
-#include "log_text.hpp"
-#include "program_error.hpp"
+#include "log/log_text.hpp"
+#include "base/program_error.hpp"
 
 namespace idempotency::store {
 namespace {

@@ -8,7 +8,7 @@
 #include <string>
 #include <string_view>
 
-#include "fingerprint.hpp"
+#include "fingerprint/fingerprint.hpp"
 #include "idempotency/operation.hpp"
 #include "idempotency/service.hpp"
 #include "installation.hpp"

@@ -3,7 +3,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "program_error.hpp"
+#include "base/program_error.hpp"
 
 namespace idempotency {
 namespace {

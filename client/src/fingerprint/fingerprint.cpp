@@ -7,7 +7,7 @@
 
 #include "core/hex.hpp"
 #include "core/http_fingerprint.hpp"
-#include "program_error.hpp"
+#include "base/program_error.hpp"
 
 namespace idempotency {
 namespace {

@@ -1,7 +1,7 @@
 // Asks the database for the SQL that checks deferred constraints.
 #include "idempotency/detail/deferred_checks.hpp"
 
-#include "program_error.hpp"
+#include "base/program_error.hpp"
 #include "store.hpp"
 
 namespace idempotency::detail {

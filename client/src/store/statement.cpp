@@ -6,7 +6,7 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
-#include "response_checks.hpp"
+#include "http/response_checks.hpp"
 
 namespace idempotency {
 namespace {

@@ -13,9 +13,9 @@
 
 #include "core/hex.hpp"
 #include "deflate.hpp"
-#include "header_text.hpp"
-#include "program_error.hpp"
-#include "request_ids.hpp"
+#include "http/header_text.hpp"
+#include "base/program_error.hpp"
+#include "http/request_ids.hpp"
 
 namespace idempotency::sealing {
 namespace {

@@ -5,8 +5,8 @@
 #include <cstdio>
 #include <cstdlib>
 
-#include "program_error.hpp"
-#include "response_checks.hpp"
+#include "base/program_error.hpp"
+#include "http/response_checks.hpp"
 
 namespace idempotency::protocol {
 namespace {

@@ -10,8 +10,8 @@
 
 #include "core/final_status.hpp"
 #include "core/json_bytes.hpp"
-#include "json_scanner.hpp"
-#include "program_error.hpp"
+#include "base/json_scanner.hpp"
+#include "base/program_error.hpp"
 
 namespace idempotency {
 namespace {

@@ -13,8 +13,8 @@
 
 #include "idempotency/core/sqlstate.hpp"
 #include "idempotency/detail/failover.hpp"
-#include "program_error.hpp"
-#include "retry.hpp"
+#include "base/program_error.hpp"
+#include "retry/retry.hpp"
 
 namespace idempotency {
 namespace {

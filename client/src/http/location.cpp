@@ -4,8 +4,8 @@
 #include <string>
 #include <string_view>
 
-#include "installation.hpp"
-#include "json_scanner.hpp"
+#include "store/installation.hpp"
+#include "base/json_scanner.hpp"
 
 namespace idempotency {
 namespace {

@@ -6,14 +6,14 @@
 #include <utility>
 
 #include "core/final_status.hpp"
-#include "refusal_advice.hpp"
+#include "log/refusal_advice.hpp"
 #include "idempotency/detail/failover.hpp"
-#include "location.hpp"
-#include "log_text.hpp"
-#include "retry.hpp"
-#include "program_error.hpp"
-#include "request_ids.hpp"
-#include "response_checks.hpp"
+#include "http/location.hpp"
+#include "log/log_text.hpp"
+#include "retry/retry.hpp"
+#include "base/program_error.hpp"
+#include "http/request_ids.hpp"
+#include "http/response_checks.hpp"
 
 namespace idempotency::protocol {
 namespace {

@@ -7,7 +7,7 @@
 #include <string_view>
 #include <vector>
 
-#include "fingerprint.hpp"
+#include "fingerprint/fingerprint.hpp"
 #include "idempotency/operation.hpp"
 #include "sealing.hpp"
 
