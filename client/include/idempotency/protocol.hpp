@@ -162,11 +162,11 @@ public:
     [[nodiscard]] Clock::time_point deadline() const noexcept;
 
 private:
-    class IDEMPOTENCY_HIDDEN Machine;
+    class IDEMPOTENCY_HIDDEN StateMachine;
 
-    explicit Exchange(std::unique_ptr<Machine> machine);
+    explicit Exchange(std::unique_ptr<StateMachine> machine);
 
-    std::unique_ptr<Machine> machine_;
+    std::unique_ptr<StateMachine> machine_;
 };
 
 }  // namespace idempotency::protocol

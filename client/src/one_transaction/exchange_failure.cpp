@@ -25,7 +25,7 @@ std::optional<Error> temporary_cause_of(const std::exception_ptr& exception) {
 
 }  // namespace
 
-Next Exchange::Machine::failed(std::exception_ptr exception) {
+Next Exchange::StateMachine::failed(std::exception_ptr exception) {
     if (is_around_steps() && request->steps.refusal()) {
         // A step was refused or has failed temporarily. That decides the response, whatever the handler threw later.
         exception = request->steps.refusal();
@@ -43,7 +43,7 @@ Next Exchange::Machine::failed(std::exception_ptr exception) {
     }
 }
 
-Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr& exception) {
+Next Exchange::StateMachine::failed_with(const Error& error, const std::exception_ptr& exception) {
     const std::string& sqlstate = error.sqlstate();
     // A new attempt at the request can help only if the error comes from something that we asked the driver to do, such
     // as a Query. In that case `then_` is not null. Other errors come from the application's authentication, or from a
@@ -63,18 +63,18 @@ Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr
         may_run_again = request->key.has_value();
         request->report(Event::Kind::in_doubt);
     }
-    const bool was_not_stored = sqlstate == sqlstate::key_left_in_progress && then_ == &Machine::closed;
+    const bool was_not_stored = sqlstate == sqlstate::key_left_in_progress && then_ == &StateMachine::closed;
     if (step && was_not_stored && !std::exchange(must_hear_close_, true)) {
         // The step's COMMIT, sent together with idempotency_close, has failed because another request has taken the
         // key. Try once more with a separate COMMIT, so that we get the refusal of idempotency_close.
         return begin();
     }
     const bool has_moved = sqlstate == "42883" || sqlstate == "3F000";
-    if (has_moved && then_ == &Machine::opened) {  // the next attempt looks for the functions again
+    if (has_moved && then_ == &StateMachine::opened) {  // the next attempt looks for the functions again
         request->service->remember(nullptr);
         may_run_again = true;
     }
-    if (!may_run_again && (then_ == &Machine::run_statement || then_ == &Machine::ran_statement)) {
+    if (!may_run_again && (then_ == &StateMachine::run_statement || then_ == &StateMachine::ran_statement)) {
         const bool has_waited = Clock::now() - asked_at_ >= installation_->wait_limit;
         return has_waited && sqlstate == store::key_is_not_new ? in_progress() : begin();
     }
@@ -86,7 +86,7 @@ Next Exchange::Machine::failed_with(const Error& error, const std::exception_ptr
     return begin(retry::pause_after(attempt++));
 }
 
-Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_temporary) {
+Next Exchange::StateMachine::give_up(const std::exception_ptr& exception, bool is_temporary) {
     if (step) {
         // Exchange::result rethrows the exception, so that the handler gets it from its call of step().
         step->error = exception;
@@ -101,7 +101,7 @@ Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_tem
          .is_in_doubt = is_in_doubt || request->has_step_in_doubt,
          .is_keyed = request->key.has_value(),
          .may_have_effect = is_around_steps() || is_left_alone() || (run_ && !run_->seen.has_statement)});
-    const bool was_opening = then_ == &Machine::found_settings || then_ == &Machine::opened;
+    const bool was_opening = then_ == &StateMachine::found_settings || then_ == &StateMachine::opened;
     request->report(
         Event::Kind::failed, problem.status,
         was_opening ? request->describe_failed_open(exception, *installation_) : request->describe(exception));
@@ -109,12 +109,12 @@ Next Exchange::Machine::give_up(const std::exception_ptr& exception, bool is_tem
 }
 
 /// The work of an existing handler was rolled back, and only the client's retry may repeat it.
-Next Exchange::Machine::give_up_on_lost_work() {
+Next Exchange::StateMachine::give_up_on_lost_work() {
     return give_up(std::make_exception_ptr(Error("08006", "the handler's transaction has not committed")), true);
 }
 
 /// Responds with the 409 request_in_progress that idempotency_open would return.
-Next Exchange::Machine::in_progress() {
+Next Exchange::StateMachine::in_progress() {
     Problem problem{409, "request_in_progress",
                     "The first request with this Idempotency-Key is still running. Retry later with the same key."};
     problem.headers.set("Retry-After", "1");

@@ -21,18 +21,18 @@ Next or_failed(Exchange& exchange, Transition transition) {
 }  // namespace
 
 Exchange::Exchange(const Service& service, const Operation& operation, const http::Request& request)
-    : Exchange(std::make_unique<Machine>(service, borrowed(operation), borrowed(request))) {}
+    : Exchange(std::make_unique<StateMachine>(service, borrowed(operation), borrowed(request))) {}
 
 Exchange::Exchange(const Service& service, const Operation& operation, http::Request&& request)
-    : Exchange(std::make_unique<Machine>(service, borrowed(operation), owned(std::move(request)))) {}
+    : Exchange(std::make_unique<StateMachine>(service, borrowed(operation), owned(std::move(request)))) {}
 
 Exchange::Exchange(const Service& service, Operation&& operation, const http::Request& request)
-    : Exchange(std::make_unique<Machine>(service, owned(std::move(operation)), borrowed(request))) {}
+    : Exchange(std::make_unique<StateMachine>(service, owned(std::move(operation)), borrowed(request))) {}
 
 Exchange::Exchange(const Service& service, Operation&& operation, http::Request&& request)
-    : Exchange(std::make_unique<Machine>(service, owned(std::move(operation)), owned(std::move(request)))) {}
+    : Exchange(std::make_unique<StateMachine>(service, owned(std::move(operation)), owned(std::move(request)))) {}
 
-Exchange::Exchange(std::unique_ptr<Machine> machine) : machine_(std::move(machine)) {}
+Exchange::Exchange(std::unique_ptr<StateMachine> machine) : machine_(std::move(machine)) {}
 Exchange::Exchange(Exchange&&) noexcept = default;
 Exchange::~Exchange() = default;
 
@@ -55,7 +55,7 @@ void Exchange::note_failure_time(Clock::time_point time) noexcept { machine_->fa
 void Exchange::note_handler_not_started() noexcept { machine_->has_run_existing_handler = false; }
 
 void Exchange::finish(BasicContext& context, const std::function<void()>& after_each) {
-    const Machine::Request& request = *machine_->request;
+    const StateMachine::Request& request = *machine_->request;
     std::vector<std::function<void()>>& hooks = context.calls_;
     const std::size_t first = machine_->step ? machine_->step->hooks_before : 0;
     if (machine_->is_in_doubt && hooks.size() > first) {
@@ -72,13 +72,13 @@ void Exchange::on_turn(std::function<void()> wake) { machine_->place.value().on_
 Exchange Exchange::step(std::string_view name, BasicContext& context) {
     Steps& steps = machine_->request->steps;
     steps.admit(name);
-    return Exchange(std::make_unique<Machine>(
-        machine_->request, Machine::Step{std::string(name), context.calls_, context.calls_.size(), steps.count(),
-                                         machine_->request->running_step}));
+    return Exchange(std::make_unique<StateMachine>(
+        machine_->request, StateMachine::Step{std::string(name), context.calls_, context.calls_.size(), steps.count(),
+                                              machine_->request->running_step}));
 }
 
 std::string Exchange::result(Respond end) {
-    const Machine::Step& own = machine_->step.value();
+    const StateMachine::Step& own = machine_->step.value();
     if (own.error) {
         std::rethrow_exception(own.error);
     }
@@ -87,7 +87,7 @@ std::string Exchange::result(Respond end) {
 }
 
 BasicContext Exchange::context() const {
-    const Machine::Request& request = *machine_->request;
+    const StateMachine::Request& request = *machine_->request;
     // A handler in steps runs only once, because new attempts repeat only a step or the final transaction.
     const int attempt = request.operation.in_steps ? 1 : machine_->attempt;
     return request.context(attempt);

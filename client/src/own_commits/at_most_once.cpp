@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "at_most_once_state.hpp"
-#include "exchange/call.hpp"
+#include "exchange/incoming_request.hpp"
 #include "log/log_text.hpp"
 #include "retry/retry.hpp"
 #include "store/store.hpp"

@@ -16,7 +16,7 @@
 #include "http/header_text.hpp"
 #include "idempotency/core/key.hpp"
 #include "base/json_scanner.hpp"
-#include "base/json_object.hpp"
+#include "base/json_writer.hpp"
 #include "base/program_error.hpp"
 #include "http/request_ids.hpp"
 #include "http/response_checks.hpp"
@@ -97,7 +97,7 @@ std::optional<std::string> copy_of(std::optional<std::string_view> text) {
 /// The JSON argument of idempotency_open.
 std::string facts_of(const Opening& opening) {
     const Operation& operation = opening.operation;
-    JsonObject facts;
+    JsonWriter facts;
     if (const std::optional<Actor::Guest>& guest = opening.actor.as_guest) {
         facts.add_bool("guest", true);
         facts.add_text("user", guest->id_sha256);
@@ -170,14 +170,14 @@ std::vector<std::string> replayed_cookies(const Operation& operation, const http
 
 /// An object with an array of values for each name. It leaves out the headers that can be credentials, because
 /// PostgreSQL logs the parameters of slow statements.
-JsonObject object_of(const http::Headers& headers) {
+JsonWriter object_of(const http::Headers& headers) {
     std::map<std::string_view, std::vector<std::string>> values_by_name;
     for (const auto& [name, value] : headers) {
         if (const std::string lower = lower_case_header_name(name); lower != "set-cookie" && lower != "authorization") {
             values_by_name[name].push_back(text_of_header(value));
         }
     }
-    JsonObject object;
+    JsonWriter object;
     for (const auto& [name, values] : values_by_name) {
         object.add_texts(name, values);
     }
@@ -186,14 +186,14 @@ JsonObject object_of(const http::Headers& headers) {
 
 /// The JSON argument of idempotency_close.
 std::string facts_of(const http::Response& response, const Ending& ending) {
-    JsonObject facts;
+    JsonWriter facts;
     facts.add_number("status", response.status);
     if (ending.is_secret) {
         // The secret can be in any header, so idempotency_close gets no header values, only an empty Location if the
         // response has that header.
         facts.add_bool("secret", true);
         if (response.headers.get("Location")) {
-            JsonObject headers;
+            JsonWriter headers;
             headers.add_text("Location", "");
             facts.add_object("headers", headers);
         }

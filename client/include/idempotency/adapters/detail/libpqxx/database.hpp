@@ -36,9 +36,10 @@ inline void Context::on_commit(std::function<void()> call) {
         BasicContext::on_commit(std::move(call));
         return;
     }
-    const auto fate = *std::ranges::find_if(scope->fates.rbegin(), scope->fates.rend(), &detail::Fate::is_open);
-    BasicContext::on_commit([fate, hook = fate->add_hook(), call = std::move(call)] {
-        if (fate->keeps(hook)) {
+    const auto outcome =
+        *std::ranges::find_if(scope->outcomes.rbegin(), scope->outcomes.rend(), &detail::TransactionOutcome::is_open);
+    BasicContext::on_commit([outcome, hook = outcome->add_hook(), call = std::move(call)] {
+        if (outcome->keeps(hook)) {
             call();
         }
     });

@@ -59,19 +59,19 @@ private:
         if (!is_step_) {
             context_.emplace(Context(exchange_.context(), exchange_.is_keyed(), std::bind_front(&Driver::step, this)));
         }
-        const auto fate = std::make_shared<detail::Fate>();
+        const auto outcome = std::make_shared<detail::TransactionOutcome>();
         const bool is_between_steps = exchange_.is_keyed() && !handle.in_transaction;
-        detail::Scope scope{database_.state_.get(), &context(), session_, is_between_steps, {fate}};
+        detail::Scope scope{database_.state_.get(), &context(), session_, is_between_steps, {outcome}};
         const detail::InScope inside(&scope);
         if (!exchange_.is_keyed()) {
             http::Response response = run_without_key();
-            fate->end(response.status < 400);
+            outcome->end(response.status < 400);
             // A Work can have committed before an error, so run all hooks. Each hook checks whether its own transaction
             // has committed.
             return exchange_.handled(std::move(response), context(), {.has_inner_commit = true});
         }
         http::Response response = session_ ? run_in_session() : code_();
-        fate->end(true);  // the exchange runs the hooks only if it commits
+        outcome->end(true);  // the exchange runs the hooks only if it commits
         protocol::Seen seen = session_ ? session_->leave_handler() : protocol::Seen{};
         seen.may_be_temporary |= scope.has_lacked_connection;
         if (session_ && seen.failure.empty() && response.status < 400) {  // otherwise the rollback ends the settings

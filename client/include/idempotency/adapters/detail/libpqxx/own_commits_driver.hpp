@@ -62,16 +62,16 @@ private:
         const auto marker = std::make_shared<detail::Marker>(order.attempt, database_.state_->spare, conninfo_,
                                                              database_.commit_timeout());
         context_.emplace(Context(exchange_.context(), marker));
-        const auto fate = std::make_shared<detail::Fate>();
+        const auto outcome = std::make_shared<detail::TransactionOutcome>();
         detail::Scope scope{.database = database_.state_.get(),
                             .context = &*context_,
                             .session = nullptr,
                             .is_between_steps = false,
-                            .fates = {fate},
+                            .outcomes = {outcome},
                             .marker = marker};
         const detail::InScope inside(&scope);
         http::Response response = handler_();
-        fate->end(true);  // the exchange decides whether the hooks run
+        outcome->end(true);  // the exchange decides whether the hooks run
         return exchange_.handled(std::move(response), *context_, context_->body_);
     }
 

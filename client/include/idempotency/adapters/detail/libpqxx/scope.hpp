@@ -5,7 +5,7 @@
 #include <utility>
 #include <vector>
 
-#include "idempotency/detail/fate.hpp"
+#include "idempotency/detail/transaction_outcome.hpp"
 #include "idempotency/detail/request_threads.hpp"
 #include "own_commits_marker.hpp"
 #include "session.hpp"
@@ -21,7 +21,8 @@ struct Scope {
     Context* context;
     std::shared_ptr<Session> session;  ///< null without a key, between steps, and with own commits
     bool is_between_steps;
-    std::vector<std::shared_ptr<Fate>> fates;   ///< the handler's own fate, then one for each of its transactions
+    std::vector<std::shared_ptr<TransactionOutcome>>
+        outcomes;                               ///< the handler's own outcome, then one for each of its transactions
     std::shared_ptr<const Marker> marker = {};  ///< only with a key and own commits
     bool has_lacked_connection = false;         ///< a pool had no connection for the handler
 

@@ -124,7 +124,7 @@ private:
     }
 #endif
 
-    void see(const PGresult* result) { fate_->see(PQcmdStatus(const_cast<PGresult*>(result))); }
+    void see(const PGresult* result) { outcome_->see(PQcmdStatus(const_cast<PGresult*>(result))); }
 
 #if PQXX_VERSION_MAJOR < 7
     void do_begin() override { open(); }
@@ -167,7 +167,7 @@ private:
         }
         if (scope != nullptr) {
             savepoints_.emplace(conn(), *this);
-            scope->fates.push_back(fate_);
+            scope->outcomes.push_back(outcome_);
         }
     }
 
@@ -234,10 +234,10 @@ private:
     }
 
     void end(bool has_committed) noexcept {
-        if (!fate_->is_open()) {
+        if (!outcome_->is_open()) {
             return;
         }
-        fate_->end(has_committed);
+        outcome_->end(has_committed);
         savepoints_.reset();
         plain_.reset();
         marking_.reset();
@@ -247,8 +247,8 @@ private:
         }
     }
 
-    std::shared_ptr<detail::Fate> fate_ = std::make_shared<detail::Fate>();
-    std::optional<detail::Watch<Work>> savepoints_;  ///< shows the handler's savepoints to the fate
+    std::shared_ptr<detail::TransactionOutcome> outcome_ = std::make_shared<detail::TransactionOutcome>();
+    std::optional<detail::Watch<Work>> savepoints_;  ///< shows the handler's savepoints to the outcome
     std::shared_ptr<detail::Session> session_;       ///< set in a keyed request that runs in one transaction
     std::optional<detail::Savepoint> savepoint_;
     std::optional<detail::MarkingTransaction> marking_;  ///< with own commits, until the key has a mark

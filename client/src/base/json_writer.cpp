@@ -1,5 +1,5 @@
 // Places the punctuation of a JSON object, and leaves the escapes to nlohmann::json.
-#include "json_object.hpp"
+#include "json_writer.hpp"
 
 #include <nlohmann/json.hpp>
 #include <utility>
@@ -14,12 +14,12 @@ constexpr std::size_t usual_size = 512;
 
 }  // namespace
 
-void JsonObject::add_text(std::string_view name, std::string_view text) {
+void JsonWriter::add_text(std::string_view name, std::string_view text) {
     begin_member(name);
     append_string(text);
 }
 
-void JsonObject::add_texts(std::string_view name, std::span<const std::string> texts) {
+void JsonWriter::add_texts(std::string_view name, std::span<const std::string> texts) {
     begin_member(name);
     members_ += '[';
     std::string_view separator;
@@ -30,22 +30,22 @@ void JsonObject::add_texts(std::string_view name, std::span<const std::string> t
     members_ += ']';
 }
 
-void JsonObject::add_number(std::string_view name, std::int64_t number) {
+void JsonWriter::add_number(std::string_view name, std::int64_t number) {
     begin_member(name);
     members_ += std::to_string(number);
 }
 
-void JsonObject::add_bool(std::string_view name, bool truth) {
+void JsonWriter::add_bool(std::string_view name, bool truth) {
     begin_member(name);
     members_ += truth ? "true" : "false";
 }
 
-void JsonObject::add_object(std::string_view name, const JsonObject& object) {
+void JsonWriter::add_object(std::string_view name, const JsonWriter& object) {
     begin_member(name);
     members_ += object.text();
 }
 
-void JsonObject::begin_member(std::string_view name) {
+void JsonWriter::begin_member(std::string_view name) {
     if (members_.empty()) {
         members_.reserve(usual_size);
     } else {
@@ -55,7 +55,7 @@ void JsonObject::begin_member(std::string_view name) {
     members_ += ':';
 }
 
-void JsonObject::append_string(std::string_view text) {
+void JsonWriter::append_string(std::string_view text) {
     if (json_bytes::is_plain(text)) {
         members_ += '"';
         members_ += text;

@@ -10,13 +10,13 @@
 namespace idempotency {
 
 /// The caller adds each name only once. In names and texts, bytes that are not UTF-8 become U+FFFD.
-class JsonObject {
+class JsonWriter {
 public:
     void add_text(std::string_view name, std::string_view text);
     void add_texts(std::string_view name, std::span<const std::string> texts);
     void add_number(std::string_view name, std::int64_t number);
     void add_bool(std::string_view name, bool truth);
-    void add_object(std::string_view name, const JsonObject& object);
+    void add_object(std::string_view name, const JsonWriter& object);
 
     [[nodiscard]] std::string text() const { return '{' + members_ + '}'; }
 

@@ -1,4 +1,4 @@
-// Call holds the facts about one HTTP request: its sender, its key, and the ids for the log.
+// IncomingRequest holds the facts about one HTTP request: its sender, its key, and the ids for the log.
 // protocol::Exchange and own_commits::Exchange both use it.
 #pragma once
 
@@ -37,9 +37,9 @@ std::shared_ptr<const Value> owned(Value value) {
 /// @throws ProgramError if the operation has no action, without which no key can be stored
 void require_action(const Operation& operation);
 
-struct Call {
-    Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
-         std::shared_ptr<const http::Request> request);
+struct IncomingRequest {
+    IncomingRequest(const Service& its_service, std::shared_ptr<const Operation> its_operation,
+                    std::shared_ptr<const http::Request> request);
 
     /// Checks the request, and sets `actor`. If a key is to protect the request, also sets `key`.
     /// @return the refusal to send, or nothing if the request may go on

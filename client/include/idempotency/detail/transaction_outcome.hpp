@@ -10,7 +10,7 @@
 
 namespace idempotency::libpqxx::detail {
 
-class IDEMPOTENCY_EXPORT Fate {
+class IDEMPOTENCY_EXPORT TransactionOutcome {
 public:
     [[nodiscard]] bool is_open() const noexcept { return is_open_; }
 

@@ -1,18 +1,18 @@
 // Follows the savepoints of a transaction, to know which of its hooks were rolled back.
-#include "idempotency/detail/fate.hpp"
+#include "idempotency/detail/transaction_outcome.hpp"
 
 #include <algorithm>
 
 namespace idempotency::libpqxx::detail {
 
-std::size_t Fate::add_hook() {
+std::size_t TransactionOutcome::add_hook() {
     is_undone_.push_back(false);
     return is_undone_.size() - 1;
 }
 
-bool Fate::keeps(std::size_t hook) const { return has_committed_ && !is_undone_[hook]; }
+bool TransactionOutcome::keeps(std::size_t hook) const { return has_committed_ && !is_undone_[hook]; }
 
-void Fate::see(std::string_view tag) {
+void TransactionOutcome::see(std::string_view tag) {
     if (tag == "SAVEPOINT") {
         first_hooks_.push_back(is_undone_.size());
     }

@@ -1,6 +1,6 @@
 // The work that both modes (one transaction and own commits) do for each request: find its key, seal and finish its
 // response, run its hooks, and report to the log.
-#include "call.hpp"
+#include "incoming_request.hpp"
 
 #include <algorithm>
 #include <utility>
@@ -67,8 +67,8 @@ void require_action(const Operation& operation) {
     }
 }
 
-Call::Call(const Service& its_service, std::shared_ptr<const Operation> its_operation,
-           std::shared_ptr<const http::Request> request)
+IncomingRequest::IncomingRequest(const Service& its_service, std::shared_ptr<const Operation> its_operation,
+                                 std::shared_ptr<const http::Request> request)
     : service(its_service.state_),
       operation(*its_operation),
       http(*request),
@@ -77,7 +77,7 @@ Call::Call(const Service& its_service, std::shared_ptr<const Operation> its_oper
       kept_operation_(std::move(its_operation)),
       kept_request_(std::move(request)) {}
 
-std::optional<http::Response> Call::admit(const std::variant<Actor, Problem>& sender) {
+std::optional<http::Response> IncomingRequest::admit(const std::variant<Actor, Problem>& sender) {
     if (const auto* const known = std::get_if<Actor>(&sender)) {
         actor = *known;
     }
@@ -98,7 +98,7 @@ std::optional<http::Response> Call::admit(const std::variant<Actor, Problem>& se
 }
 
 /// @return the problem, if the request is refused
-std::optional<Problem> Call::find_key() {
+std::optional<Problem> IncomingRequest::find_key() {
     const bool is_existing_handler = service->options.existing_handlers;
     const bool is_above_limit = http.body.size() > operation.body_limit;
     if (is_above_limit && !is_existing_handler) {
@@ -152,7 +152,7 @@ std::optional<Problem> Call::find_key() {
 }
 
 /// The client relies on its key, which protects nothing without a user. So the handler must not run.
-Problem Call::refuse_key_without_user() const {
+Problem IncomingRequest::refuse_key_without_user() const {
     Problem problem{401, "unknown_principal", "A request with an Idempotency-Key has to be authenticated."};
     report(Event::Kind::refused, problem.status, problem.code);
     warn(
@@ -161,12 +161,12 @@ Problem Call::refuse_key_without_user() const {
     return problem;
 }
 
-store::Opening Call::opening() const {
+store::Opening IncomingRequest::opening() const {
     const Fingerprints& fingerprints = sealed_ ? sealed_->fingerprints() : plain_fingerprints_;
     return {operation, service->options, actor, key.value(), fingerprints, correlation_id, is_sealed()};
 }
 
-bool Call::revise_fingerprints(const store::Result& opened) {
+bool IncomingRequest::revise_fingerprints(const store::Result& opened) {
     if (may_have_older_ && store::is_reuse(opened)) {
         return add_older_fingerprints();
     }
@@ -179,7 +179,7 @@ bool Call::revise_fingerprints(const store::Result& opened) {
 /// Computes them at most once. We wait for a mismatch because that saves passes over the body, and because their plain
 /// hashes cover the ignored fields, and so could reveal a card number in PostgreSQL's log.
 /// @return whether it has added any
-bool Call::add_older_fingerprints() {
+bool IncomingRequest::add_older_fingerprints() {
     if (!std::exchange(may_have_older_, false)) {
         return false;
     }
@@ -190,7 +190,7 @@ bool Call::add_older_fingerprints() {
     return !plain_fingerprints_.older.empty();
 }
 
-bool Call::adopt_secret(const store::Result& opened) {
+bool IncomingRequest::adopt_secret(const store::Result& opened) {
     const std::optional<std::string> stored = store::fingerprint_of_other_secret(opened);
     const bool has_adopted = stored && sealed_ && adoptions_ < most_adoptions && sealed_->adopt(*stored);
     adoptions_ = has_adopted ? adoptions_ + 1 : 0;
@@ -201,8 +201,9 @@ bool Call::adopt_secret(const store::Result& opened) {
     return has_adopted;
 }
 
-Query Call::close(const store::Installation& installation, const std::string& claim, const http::Response& response,
-                  store::Ending ending, std::optional<std::string_view> step) const {
+Query IncomingRequest::close(const store::Installation& installation, const std::string& claim,
+                             const http::Response& response, store::Ending ending,
+                             std::optional<std::string_view> step) const {
     if (ending.is_incomplete) {
         return store::close(installation, claim, {response.status, {}, {}}, ending);
     }
@@ -217,7 +218,7 @@ Query Call::close(const store::Installation& installation, const std::string& cl
     return store::close(installation, claim, sealed_->seal(response), ending);
 }
 
-void Call::apply(store::Result stored, bool is_secret, http::Response& response) const {
+void IncomingRequest::apply(store::Result stored, bool is_secret, http::Response& response) const {
     if (sealed_ && !is_secret) {
         sealed_->add_our_headers(response);
     } else {
@@ -225,8 +226,8 @@ void Call::apply(store::Result stored, bool is_secret, http::Response& response)
     }
 }
 
-http::Response Call::response_in(store::Result result, const store::Installation& installation,
-                                 std::optional<std::string_view> step) const {
+http::Response IncomingRequest::response_in(store::Result result, const store::Installation& installation,
+                                            std::optional<std::string_view> step) const {
     const bool is_unexplained = store::is_refused_for_secret(result) && !result.claim;
     http::Response response = store::response_in(std::move(result));
     if (is_unexplained) {
@@ -246,22 +247,24 @@ http::Response Call::response_in(store::Result result, const store::Installation
     return other_secret(installation).to_response(correlation_id);
 }
 
-void Call::warn_of_unreadable_row(const std::string& explanation) const {
+void IncomingRequest::warn_of_unreadable_row(const std::string& explanation) const {
     service->warn_each_time(operation.action,
                             "a retry got a 409 outcome_unknown, because the row of its key cannot be opened. " +
                                 explanation + " (correlation id " + correlation_id + ")");
 }
 
 /// Guests share a principal, so a guest's id is part of the owner.
-std::string Call::owner() const {
+std::string IncomingRequest::owner() const {
     return actor.principal_id.value().to_string() + (actor.as_guest ? actor.as_guest->id_sha256 : "");
 }
 
-std::string Call::scoped_key() const { return owner() + key.value(); }
+std::string IncomingRequest::scoped_key() const { return owner() + key.value(); }
 
-BasicContext Call::context(int attempt) const { return {operation, actor, correlation_id, key, attempt, id}; }
+BasicContext IncomingRequest::context(int attempt) const {
+    return {operation, actor, correlation_id, key, attempt, id};
+}
 
-void Call::complete(http::Response& response) const {
+void IncomingRequest::complete(http::Response& response) const {
     drop_forbidden_body(response);  // a 204, 205 or 304 must have no body, even if one was stored
     // A 401 has to name a way to authenticate (RFC 9110 section 11.6.1).
     if (response.status == 401 && !response.headers.get("WWW-Authenticate")) {
@@ -271,7 +274,8 @@ void Call::complete(http::Response& response) const {
     response.headers.set("Correlation-Id", correlation_id);
 }
 
-void Call::run_hooks(BasicContext& context, std::size_t first, const std::function<void()>& after_each) const {
+void IncomingRequest::run_hooks(BasicContext& context, std::size_t first,
+                                const std::function<void()>& after_each) const {
     std::vector<std::function<void()>>& hooks = context.calls_;
     for (std::size_t next = first; next < hooks.size(); ++next) {
         try {
@@ -287,11 +291,12 @@ void Call::run_hooks(BasicContext& context, std::size_t first, const std::functi
     hooks.resize(first);
 }
 
-void Call::report(Event::Kind kind, int status, std::string_view detail, Clock::duration claim_duration) const {
+void IncomingRequest::report(Event::Kind kind, int status, std::string_view detail,
+                             Clock::duration claim_duration) const {
     service->report({kind, operation.action, status, detail, claim_duration, correlation_id});
 }
 
-void Call::report_refusal(const http::Response& response, Clock::duration claim_duration) const {
+void IncomingRequest::report_refusal(const http::Response& response, Clock::duration claim_duration) const {
     if (response.headers.get("Idempotent-Replay")) {
         report(Event::Kind::replayed, response.status, {}, claim_duration);
         return;
@@ -304,7 +309,7 @@ void Call::report_refusal(const http::Response& response, Clock::duration claim_
     }
 }
 
-void Call::report_unknown_outcome(int status, const std::string& claim) const {
+void IncomingRequest::report_unknown_outcome(int status, const std::string& claim) const {
     report(Event::Kind::failed, status, Event::outcome_unknown);
     service->warn_each_time(operation.action,
                             "the request failed after it may have written, so it has an unknown outcome. Retries are"
@@ -312,7 +317,7 @@ void Call::report_unknown_outcome(int status, const std::string& claim) const {
                                 store::name_of_key(claim) + " (correlation id " + correlation_id + ")");
 }
 
-void Call::report_lost_key(int status, const std::string& claim) const {
+void IncomingRequest::report_lost_key(int status, const std::string& claim) const {
     report(Event::Kind::failed, status, Event::lost_key);
     service->warn_each_time(operation.action,
                             "the request may have written, but has lost its key to an early release or resolve, or in"
@@ -320,7 +325,7 @@ void Call::report_lost_key(int status, const std::string& claim) const {
                                 store::name_of_key(claim) + " (correlation id " + correlation_id + ")");
 }
 
-void Call::report_retry(const Error& error) const {
+void IncomingRequest::report_retry(const Error& error) const {
     report(Event::Kind::retried, 0, error.sqlstate());
     const bool has_our_message = detail::is_no_reply(error) || detail::is_discarded_read_only(error);
     if (has_our_message || retry::is_loss(error.sqlstate())) {
@@ -329,9 +334,9 @@ void Call::report_retry(const Error& error) const {
     }
 }
 
-void Call::warn(std::string_view text) const { service->warn(operation.action, text); }
+void IncomingRequest::warn(std::string_view text) const { service->warn(operation.action, text); }
 
-void Call::warn_of_lost_cookie(const http::Response& response) const {
+void IncomingRequest::warn_of_lost_cookie(const http::Response& response) const {
     if (const std::optional<std::string> name = store::dropped_cookie(operation, response)) {
         service->warn(operation.action,
                       "the handler has set a cookie, and a replay lacks the cookie \"" + *name +
@@ -341,12 +346,12 @@ void Call::warn_of_lost_cookie(const http::Response& response) const {
     }
 }
 
-std::string Call::describe(const std::exception_ptr& exception) const {
+std::string IncomingRequest::describe(const std::exception_ptr& exception) const {
     return log_text(exception, service->options.log_messages);
 }
 
-std::string Call::describe_failed_open(const std::exception_ptr& exception,
-                                       const store::Installation& installation) const {
+std::string IncomingRequest::describe_failed_open(const std::exception_ptr& exception,
+                                                  const store::Installation& installation) const {
     try {
         std::rethrow_exception(exception);
     } catch (const Error& error) {
