@@ -14,6 +14,7 @@
 #include "base/program_error.hpp"
 #include "http/request_ids.hpp"
 #include "http/response_checks.hpp"
+#include "store/cookies.hpp"
 
 namespace idempotency::protocol {
 namespace {

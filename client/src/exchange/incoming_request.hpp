@@ -16,7 +16,8 @@
 #include "idempotency/error.hpp"
 #include "sealing/sealed_request.hpp"
 #include "service.hpp"
-#include "store/store.hpp"
+#include "store/queries.hpp"
+#include "store/result.hpp"
 
 namespace idempotency::protocol {
 

@@ -12,7 +12,7 @@
 
 #include "idempotency/service.hpp"
 #include "sealing/sealing.hpp"
-#include "store/store.hpp"
+#include "store/installation.hpp"
 #include "turns.hpp"
 
 namespace idempotency::protocol {

@@ -3,7 +3,7 @@
 
 #include <memory>
 
-#include "store/store.hpp"
+#include "store/queries.hpp"
 #include "transaction_state.hpp"
 
 namespace idempotency {

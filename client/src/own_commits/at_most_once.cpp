@@ -8,7 +8,7 @@
 #include "exchange/incoming_request.hpp"
 #include "log/log_text.hpp"
 #include "retry/retry.hpp"
-#include "store/store.hpp"
+#include "store/text_query.hpp"
 
 namespace idempotency {
 namespace {

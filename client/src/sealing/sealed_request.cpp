@@ -7,7 +7,8 @@
 
 #include "http/header_text.hpp"
 #include "base/json_scanner.hpp"
-#include "store/store.hpp"
+#include "store/cookies.hpp"
+#include "store/installation.hpp"
 
 namespace idempotency::sealing {
 namespace {

@@ -2,7 +2,7 @@
 #include "idempotency/detail/deferred_checks.hpp"
 
 #include "base/program_error.hpp"
-#include "store.hpp"
+#include "installation.hpp"
 
 namespace idempotency::detail {
 
