@@ -6,17 +6,12 @@
 #include <cstring>
 #include <utility>
 
+#include "text.hpp"
+
 namespace idempotency {
 namespace {
 
 constexpr std::string_view crlf = "\r\n";
-
-/// Like text.find(wanted), but in linear time, because a client chooses both its upload and that upload's boundary.
-std::size_t find_linearly(std::string_view text, std::string_view wanted) noexcept {
-    const void* const found = text.empty() ? nullptr : memmem(text.data(), text.size(), wanted.data(), wanted.size());
-    return found != nullptr ? static_cast<std::size_t>(static_cast<const char*>(found) - text.data())
-                            : std::string_view::npos;
-}
 
 /// Returns the text before the first separator, and leaves the text after it. Without a separator it takes all.
 std::string_view take_until(std::string_view& text, std::string_view separator) {
@@ -112,15 +107,6 @@ std::optional<FormPart> parse_form_part(std::string_view text) {
 }
 
 }  // namespace
-
-std::string with_each_replaced(std::string_view text, std::string_view old, std::string_view replacement) {
-    std::string result;
-    for (std::size_t found = 0; (found = find_linearly(text, old)) != std::string_view::npos;) {
-        result.append(text.substr(0, found)).append(replacement);
-        text.remove_prefix(found + old.size());
-    }
-    return result.append(text);
-}
 
 std::string media_type_of(std::string_view header_value) { return lower_case_token(take_until(header_value, ";")); }
 

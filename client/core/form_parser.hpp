@@ -15,9 +15,6 @@ struct FormPart {
     std::string content;
 };
 
-/// Takes linear time, however long `old` is.
-[[nodiscard]] std::string with_each_replaced(std::string_view text, std::string_view old, std::string_view replacement);
-
 /// A header value such as `multipart/form-data; boundary=x`, in lower case and without its parameters.
 [[nodiscard]] std::string media_type_of(std::string_view header_value);
 

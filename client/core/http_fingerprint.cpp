@@ -10,6 +10,7 @@
 #include "core/hex.hpp"
 #include "core/long_numbers.hpp"
 #include "core/sha256.hpp"
+#include "text.hpp"
 
 namespace idempotency {
 namespace {

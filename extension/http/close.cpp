@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "core/final_status.hpp"
+#include "core/conflicts.hpp"
 #include "http/app_principal.hpp"
 #include "http/cookies.hpp"
 #include "http/effect.hpp"
@@ -31,11 +32,6 @@ constexpr Members::Known response_members[] = {
     {"secret", boolean},     {"resource_id", string}, {"has_effect", boolean}, {"temporary", boolean},
     {"incomplete", boolean}, {"cookies", strings},    {"marked", boolean},     {"single_commit", boolean},
     {"final", boolean},      {"steps", strings},      {"resumed", boolean},    {"size", number}};
-
-/// Whether the SQLSTATE is a conflict with another transaction, after which a new attempt can succeed at once.
-bool is_conflict(std::string_view sqlstate) {
-    return sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
-}
 
 /// Whether the SQLSTATE is an error that may be gone when the client retries, as in idempotency_has_temporary_error. If
 /// a handler responds with an error after such a failure, its response is not stored.

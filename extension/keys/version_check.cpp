@@ -1,13 +1,13 @@
 // Checks the version of the extension's SQL functions, and remembers the answer until a function changes.
 #include "keys/version_check.hpp"
 
-#include <charconv>
 #include <cstdint>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
 
+#include "core/version_numbers.hpp"
 #include "pg/boundary.hpp"
 
 namespace idempotency {
@@ -49,16 +49,6 @@ CatalogRow read_catalog() {
     systable_endscan(scan);
     table_close(catalog, AccessShareLock);
     return found;
-}
-
-/// The major and the minor number, because as a text "2.10" would come before "2.8".
-std::pair<int, int> numbers_of(std::string_view version) {
-    std::pair<int, int> numbers;
-    const char* const end = version.data() + version.size();
-    if (const char* const dot = std::from_chars(version.data(), end, numbers.first).ptr; dot != end) {
-        std::from_chars(dot + 1, end, numbers.second);
-    }
-    return numbers;
 }
 
 /// The version in this database, if it is too old.

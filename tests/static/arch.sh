@@ -83,7 +83,7 @@ layers_see() { # PART FINDING FILE LINES: with these lines at the end of a file,
 package=client/python/pg_idempotency
 layers_see extension 'begin.cpp (keys) imports http/end_request.hpp' extension/keys/begin.cpp '#include "http/end_request.hpp"'
 layers_see extension 'pg/spi.cpp (pg) imports settings.hpp' extension/pg/spi.cpp '#include "settings.hpp"'
-layers_see cpp 'queries.cpp (protocol) imports libpq/pipeline.hpp' client/src/store/queries.cpp '#include "libpq/pipeline.hpp"'
+layers_see cpp 'queries.cpp (store) imports libpq/pipeline.hpp' client/src/store/queries.cpp '#include "libpq/pipeline.hpp"'
 layers_see cpp 'other guarantee' client/src/one_transaction/steps.cpp '#include "own_commits/waiting.hpp"'
 layers_see node 'transaction/pool.js (transaction) imports exchange/store.js' client/node/src/transaction/pool.js "require('../exchange/store.js');"
 layers_see node 'cycle: .*exchange/route.js' client/node/src/exchange/route.js "require('./exchange');"

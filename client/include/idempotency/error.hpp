@@ -46,9 +46,7 @@ public:
     ///
     /// It does not say whether to deliver a message again. It is false while PostgreSQL is down (08001) or the first
     /// delivery is still running (IK001), and a later delivery can succeed after both. See message.hpp.
-    [[nodiscard]] bool retryable() const noexcept {
-        return sqlstate_ == "40001" || sqlstate_ == "40P01" || sqlstate_ == "55P03" || sqlstate_ == "08006";
-    }
+    [[nodiscard]] bool retryable() const noexcept;
 
     /// The connection was lost during COMMIT. Nobody knows whether the transaction was committed.
     [[nodiscard]] bool in_doubt() const noexcept { return sqlstate_ == "08007"; }

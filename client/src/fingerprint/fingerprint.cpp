@@ -8,6 +8,7 @@
 #include "core/hex.hpp"
 #include "core/http_fingerprint.hpp"
 #include "base/program_error.hpp"
+#include "core/text.hpp"
 
 namespace idempotency {
 namespace {

@@ -4,8 +4,8 @@
 #include <string>
 #include <string_view>
 
-#include "store/installation.hpp"
 #include "base/json_scanner.hpp"
+#include "core/text.hpp"
 
 namespace idempotency {
 namespace {
@@ -34,7 +34,7 @@ void add_location(const Operation& operation, http::Response& response) {
     }
     const std::string id = text_or_integer_member_of(response.body, "id").value_or("");
     if (!id.empty() && id != "." && id != "..") {  // a client would resolve those dots to another resource
-        response.headers.set("Location", store::filled_in(operation.location, "{resource_id}", percent_encoded(id)));
+        response.headers.set("Location", with_each_replaced(operation.location, "{resource_id}", percent_encoded(id)));
     }
 }
 

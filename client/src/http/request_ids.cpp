@@ -8,22 +8,13 @@
 #include <algorithm>
 #include <stdexcept>
 
+#include "core/guests.hpp"
 #include "core/hex.hpp"
 #include "idempotency/core/key.hpp"
 #include "idempotency/context.hpp"
 #include "response_checks.hpp"
 
 namespace idempotency {
-namespace {
-
-/// The key that idempotency_open stores for a guest. It keeps the time, version and variant of the client's key.
-Uuid stored_key_of(const Actor::Guest& guest, const Uuid& given) {
-    const std::string text = given.to_string();
-    const std::string_view parts[] = {"guest", guest.id_sha256, text};
-    return Uuid::parse(derived_key(parts).to_string().replace(0, 15, text, 0, 15).replace(19, 1, text, 19, 1)).value();
-}
-
-}  // namespace
 
 void fill_with_random(std::span<std::uint8_t> bytes) {
     if (getentropy(bytes.data(), bytes.size()) != 0) {
@@ -81,15 +72,13 @@ Actor Actor::guest(std::string_view id, std::optional<std::string_view> tenant) 
         return {};
     }
     Guest guest{sha256_in_hex(id)};
-    std::vector<std::string_view> parts{"guests"};
     if (tenant) {
         // The database would refuse a tenant that is empty or not text, so we replace such a tenant with a UUID derived
         // from it. The libraries for other languages derive the same UUID.
         const bool is_usable = !tenant->empty() && is_text(*tenant);
         guest.tenant = is_usable ? std::string(*tenant) : Uuid::of("user", *tenant).to_string();
-        parts.emplace_back(*guest.tenant);
     }
-    const Uuid principal = derived_key(parts);
+    const Uuid principal = principal_of_guests(guest.tenant);
     return {.principal_id = principal, .as_guest = std::move(guest)};
 }
 
@@ -100,7 +89,7 @@ Uuid BasicContext::key(std::string_view purpose) const {
     if (key && actor_.as_guest) {
         // Guests share a principal, so include the guest's id. Otherwise two guests who send the same key would get the
         // same derived key, and a payment provider would treat their two payments as one.
-        key = stored_key_of(*actor_.as_guest, *key);
+        key = key_of_guest(actor_.as_guest->id_sha256, *key);
     }
     const std::string request = key.value_or(request_id_).to_string();
     const std::string principal = actor_.principal_id.value_or(Uuid{}).to_string();

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "connection_state.hpp"
+#include "idempotency/adapters/detail/libpq_error.hpp"
 #include "idempotency/core/key.hpp"
 #include "idempotency/detail/usage_error.hpp"
 #include "socket.hpp"
@@ -142,16 +143,8 @@ private:
     bool spares_slow_reader_ = false;
 };
 
-std::string field(const PGresult* result, int code) {
-    const char* const text = PQresultErrorField(result, code);
-    return text != nullptr ? text : "";
-}
-
-Error error_in(const PGresult* result) {
-    return {field(result, PG_DIAG_SQLSTATE), field(result, PG_DIAG_MESSAGE_PRIMARY),
-            field(result, PG_DIAG_MESSAGE_DETAIL), field(result, PG_DIAG_MESSAGE_HINT),
-            field(result, PG_DIAG_CONSTRAINT_NAME)};
-}
+using detail::error_in;
+using detail::field;
 
 bool has_succeeded(ExecStatusType status) {
     return status == PGRES_COMMAND_OK || status == PGRES_TUPLES_OK || status == PGRES_EMPTY_QUERY;

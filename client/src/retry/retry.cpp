@@ -5,6 +5,7 @@
 #include <random>
 #include <string>
 
+#include "core/conflicts.hpp"
 #include "idempotency/core/sqlstate.hpp"
 #include "idempotency/detail/usage_error.hpp"
 
@@ -18,10 +19,6 @@ Problem busy(std::string detail) {
 }
 
 }  // namespace
-
-bool is_conflict(std::string_view sqlstate) {
-    return sqlstate == "40001" || sqlstate == "40P01" || sqlstate == "55P03";
-}
 
 bool is_loss(std::string_view sqlstate) { return sqlstate.starts_with("08") || sqlstate.starts_with("57P"); }
 
@@ -68,3 +65,5 @@ Problem problem_of(const Failure& failure) {
 }
 
 }  // namespace idempotency::retry
+
+bool idempotency::Error::retryable() const noexcept { return is_conflict(sqlstate_) || sqlstate_ == "08006"; }

@@ -30,9 +30,6 @@ struct Unexplained : Error {
     explicit Unexplained(const std::string& message) : Error("08001", message) {}
 };
 
-/// Whether the error is a conflict with another transaction.
-[[nodiscard]] bool is_conflict(std::string_view sqlstate);
-
 /// Whether the error says that the session has ended, and its transaction with it.
 [[nodiscard]] bool is_loss(std::string_view sqlstate);
 

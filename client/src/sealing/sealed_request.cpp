@@ -5,10 +5,10 @@
 #include <algorithm>
 #include <utility>
 
+#include "core/text.hpp"
 #include "http/header_text.hpp"
 #include "base/json_scanner.hpp"
 #include "store/cookies.hpp"
-#include "store/installation.hpp"
 
 namespace idempotency::sealing {
 namespace {
@@ -69,7 +69,7 @@ void add_default_headers(const Operation& operation, const http::Response& respo
         return;
     }
     if (const std::optional<Uuid> id = resource_id_of(response)) {
-        headers.add("Location", store::filled_in(operation.location, "{resource_id}", id->to_string()));
+        headers.add("Location", with_each_replaced(operation.location, "{resource_id}", id->to_string()));
     }
 }
 

@@ -1,8 +1,10 @@
 // The two queries that precede a service's first keyed request, and the one check of the database's version.
 #include "installation.hpp"
 
-#include <utility>
+#include <format>
 
+#include "core/text.hpp"
+#include "core/version_numbers.hpp"
 #include "log/log_text.hpp"
 #include "base/program_error.hpp"
 
@@ -10,11 +12,6 @@ namespace idempotency::store {
 namespace {
 
 constexpr const char* oldest_version = "2.1";
-
-/// The major and the minor number, so that 2.10 sorts after 2.9.
-std::pair<int, int> numbers_of(const std::string& version) {
-    return {std::stoi(version), std::stoi(version.substr(version.find('.') + 1))};
-}
 
 void require_version(const std::string& version) {
     if (const std::optional<std::string> objection = objection_to(version)) {
@@ -82,22 +79,17 @@ void add_settings(Installation& installation, const protocol::Values& row) {
 }
 
 std::string type_of_problem(const Installation& installation, std::string_view code) {
-    return filled_in(installation.error_url, "{code}", code);
-}
-
-std::string filled_in(std::string text, std::string_view placeholder, std::string_view value) {
-    for (std::size_t at = 0; (at = text.find(placeholder, at)) != std::string::npos; at += value.size()) {
-        text.replace(at, placeholder.size(), value);
-    }
-    return text;
+    return with_each_replaced(installation.error_url, "{code}", code);
 }
 
 std::optional<std::string> objection_to(const std::string& version) {
     if (numbers_of(version) >= numbers_of(oldest_version)) {
         return std::nullopt;
     }
-    return "the database has pg_idempotency " + version + ", but this library needs " + oldest_version +
-           R"( or later. To update the database, run "pg_idempotency setup DATABASE". See docs/upgrading.md.)";
+    return std::format(
+        "the database has pg_idempotency {}, but this library needs {} or later."
+        R"( To update the database, run "pg_idempotency setup DATABASE". See docs/upgrading.md.)",
+        version, oldest_version);
 }
 
 }  // namespace idempotency::store

@@ -46,9 +46,6 @@ void add_settings(Installation& installation, const protocol::Values& row);
 /// The member `type` of a problem with this code, as PostgreSQL would write it.
 [[nodiscard]] std::string type_of_problem(const Installation& installation, std::string_view code);
 
-/// Replaces each `placeholder` in a template, such as the setting error_url or Operation::location.
-[[nodiscard]] std::string filled_in(std::string text, std::string_view placeholder, std::string_view value);
-
 /// Says why this library cannot work with a result of idempotency_version(), and what to type.
 /// @return nothing if the version is new enough
 [[nodiscard]] std::optional<std::string> objection_to(const std::string& version);

@@ -72,9 +72,6 @@ struct Options {
 /// A statement with the fragments that it names in braces.
 [[nodiscard]] std::string whole(std::string_view sql);
 
-/// A text with `name` in every `place`.
-[[nodiscard]] std::string replaced(std::string_view text, std::string_view place, std::string_view name);
-
 /// For idempotency_stats(), and rows without their responses.
 inline constexpr std::string_view rights_on_rows =
     "GRANT EXECUTE ON FUNCTION {schema}.idempotency_stats, {schema}.idempotency_key TO {role};\n"

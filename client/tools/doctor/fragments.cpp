@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "check.hpp"
+#include "core/text.hpp"
 #include "doctor_sql.hpp"
 
 namespace doctor {
@@ -26,18 +27,10 @@ constexpr std::array<std::pair<std::string_view, std::string_view>, 12> fragment
 
 }  // namespace
 
-std::string replaced(std::string_view text, std::string_view place, std::string_view name) {
-    std::string filled(text);
-    for (std::size_t at = filled.find(place); at != std::string::npos; at = filled.find(place, at + name.size())) {
-        filled.replace(at, place.size(), name);
-    }
-    return filled;
-}
-
 std::string whole(std::string_view sql) {
     std::string statement(sql);
     for (const auto& [name, text] : fragments) {
-        statement = replaced(statement, name, text);
+        statement = idempotency::with_each_replaced(statement, name, text);
     }
     return statement;
 }

@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "idempotency/adapters/detail/libpq_error.hpp"
 #include "idempotency/error.hpp"
 #include "idempotency/service.hpp"
 #include "round_trip.hpp"
@@ -105,10 +106,7 @@ inline std::string conninfo_of(PGconn* connection) {
     return conninfo;
 }
 
-inline std::string field(const PGresult* result, int code) {
-    const char* const text = PQresultErrorField(result, code);
-    return text != nullptr ? text : "";
-}
+using idempotency::detail::field;
 
 /// Takes ownership of the reply to a statement.
 /// @throws Error if the statement has failed
@@ -122,8 +120,7 @@ inline Result checked(const PGconn* connection, PGresult* reply, const char* sql
     if (is_lost(connection) || sqlstate.empty()) {
         throw Error(sqlstate_if_lost, PQerrorMessage(connection));
     }
-    throw Error(sqlstate, field(result.get(), PG_DIAG_MESSAGE_PRIMARY), field(result.get(), PG_DIAG_MESSAGE_DETAIL),
-                field(result.get(), PG_DIAG_MESSAGE_HINT));
+    throw idempotency::detail::error_in(result.get());
 }
 
 /// A statement as libpq takes it. Its rows come in binary format, so each column that we read is a text or a record.
