@@ -4,14 +4,17 @@
 
 #include <chrono>
 #include <cstdio>
+#include <optional>
 #include <string>
 #include <string_view>
 
 #include "idempotency/core/export.hpp"
+#include "idempotency/core/uuid.hpp"
 
 namespace idempotency {
 
-/// One thing that happened to a request. It has no key and no value of the request, unless you set StageOptions::log_messages.
+/// One thing that happened to a request. It names the request by its principal, key and correlation id, and has no other
+/// value of the request unless you set StageOptions::log_messages. Its texts are valid only while observe() runs.
 struct Event {
     /// What has happened.
     enum class Kind {
@@ -36,6 +39,9 @@ struct Event {
     std::string_view detail = {};                  ///< a reason, for the person who fixes it
     std::chrono::nanoseconds claim_duration = {};  ///< how long the claim took, the wait for a first request included
     std::string_view correlation_id = {};  ///< clients see it in the header Correlation-Id and in each problem document
+    std::optional<Uuid> principal_id = {};  ///< the owner of the key; nothing for an anonymous request
+    /// The header Idempotency-Key as the client sent it, so escape it in a log. It is empty if the request runs without a key.
+    std::string_view key = {};
 };
 
 /// Gets every event. Called from the thread of the request, so it must be thread-safe and quick. The request goes on if it throws.

@@ -294,7 +294,14 @@ void IncomingRequest::run_hooks(BasicContext& context, std::size_t first,
 
 void IncomingRequest::report(Event::Kind kind, int status, std::string_view detail,
                              Clock::duration claim_duration) const {
-    service->report({kind, operation.action, status, detail, claim_duration, correlation_id});
+    service->report({.kind = kind,
+                     .action = operation.action,
+                     .status = status,
+                     .detail = detail,
+                     .claim_duration = claim_duration,
+                     .correlation_id = correlation_id,
+                     .principal_id = actor.principal_id,
+                     .key = key ? std::string_view(*key) : std::string_view()});
 }
 
 void IncomingRequest::report_refusal(const http::Response& response, Clock::duration claim_duration) const {
