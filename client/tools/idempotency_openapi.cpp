@@ -3,6 +3,7 @@
 #include <iostream>
 
 #include "openapi/output.hpp"
+#include "openapi/urls.hpp"
 
 namespace {
 
@@ -60,7 +61,7 @@ int lint(const Arguments& arguments) {
 int operations(const Arguments& arguments) {
     const std::map<std::string, Severity> severities = severities_of(arguments.rules);
     openapi::Description description(arguments.file);
-    const std::vector<openapi::ApiOperation> found = openapi::operations_of(description);
+    std::vector<openapi::ApiOperation> found = openapi::operations_of(description);
     auto problems = openapi::check(found, severities);
     const auto is_error = [](const openapi::Finding& problem) { return problem.severity == Severity::error; };
     std::erase_if(problems, [&](const openapi::Finding& problem) {
@@ -71,6 +72,7 @@ int operations(const Arguments& arguments) {
     if (std::ranges::any_of(problems, is_error)) {
         return exit_findings;
     }
+    openapi::derive_urls(found);
     std::ostringstream out;  // nothing is written when something is wrong
     if (arguments.cpp) {
         const std::size_t slash = arguments.file.rfind('/');

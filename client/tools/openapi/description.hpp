@@ -37,6 +37,10 @@ public:
     explicit operator bool() const { return node_.IsDefined() && !node_.IsNull(); }
     [[nodiscard]] const Place& place() const noexcept { return place_; }
     [[nodiscard]] bool is_map() const { return node_.IsDefined() && node_.IsMap(); }
+    [[nodiscard]] bool is_list() const { return node_.IsDefined() && node_.IsSequence(); }
+    [[nodiscard]] bool is_scalar() const { return node_.IsDefined() && node_.IsScalar(); }
+    /// Whether this is a scalar without quotes, which can be a number or a boolean.
+    [[nodiscard]] bool is_unquoted() const { return is_scalar() && node_.Tag() == "?"; }
 
     /// A member of a mapping, with its $ref followed.
     [[nodiscard]] Node operator[](const std::string& name) const;

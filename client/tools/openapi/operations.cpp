@@ -53,13 +53,29 @@ std::size_t body_limit_of(const Node& node) {
     return limit;
 }
 
+Node servers_of(const Node& root, const Node& item, const Node& operation) {
+    for (const Node& servers : {operation["servers"], item["servers"]}) {
+        if (servers && !(servers.is_list() && servers.elements().empty())) {
+            return servers;
+        }
+    }
+    return root["servers"];
+}
+
 ApiOperation operation_of(const Node& root, const std::string& method, const std::string& path, const Node& item,
                           const Node& node) {
     std::string upper = method;
     std::ranges::transform(upper, upper.begin(), [](unsigned char c) { return std::toupper(c); });
-    ApiOperation operation{
-        upper, path, node.place(), node["operationId"].text(), node["x-authz-action"].text(), {}, node["requestBody"],
-        {}};
+    ApiOperation operation{upper,
+                           path,
+                           node.place(),
+                           node["operationId"].text(),
+                           node["x-authz-action"].text(),
+                           {},
+                           node["requestBody"],
+                           {},
+                           servers_of(root, item, node),
+                           options_of(root, item, node)};
     if (operation.action.empty()) {
         operation.action = operation.id;
     }
@@ -68,7 +84,7 @@ ApiOperation operation_of(const Node& root, const std::string& method, const std
     operation.query_keys =
         query_keys_of(node["security"] ? node["security"] : root["security"], root["components"]["securitySchemes"]);
     for (const Parameter& parameter : operation.parameters) {
-        if (parameter.in == "header" && parameter.named_as_key()) {
+        if (parameter.in == "header" && parameter.is_named(operation.key_header())) {
             operation.keyed = true;
             operation.key_required = parameter.required;
         }
@@ -76,14 +92,20 @@ ApiOperation operation_of(const Node& root, const std::string& method, const std
     for (const auto& [status, response] : node["responses"].members()) {
         operation.responses.push_back({status, response});
     }
-    operation.body_limit = body_limit_of(node["x-body-limit"]);
+    if (const Node limit = node["x-body-limit"]) {
+        if (node["x-idempotency"]["body_limit"]) {
+            throw Unusable(limit.place(), "has both x-body-limit and body_limit in x-idempotency; keep one of them");
+        }
+        operation.options["body_limit"] = body_limit_of(limit);
+    }
     return operation;
 }
 
 /// Notes when a description has no parameter Idempotency-Key at all. If it only reads, it needs none.
 void mark_missing_key(std::vector<ApiOperation>& operations) {
     const auto has_key = [](const ApiOperation& operation) {
-        return std::ranges::any_of(operation.parameters, &Parameter::named_as_key);
+        const auto is_key = [&](const Parameter& parameter) { return parameter.is_named(operation.key_header()); };
+        return std::ranges::any_of(operation.parameters, is_key);
     };
     const auto writes = [](const ApiOperation& operation) {
         static constexpr std::string_view methods[] = {"POST", "PUT", "PATCH", "DELETE"};
@@ -97,7 +119,7 @@ void mark_missing_key(std::vector<ApiOperation>& operations) {
 
 }  // namespace
 
-bool Parameter::named_as_key() const { return same_header(name, "Idempotency-Key"); }
+bool Parameter::is_named(std::string_view header) const { return same_header(name, header); }
 
 Node ApiResponse::header(std::string_view name) const {
     for (const auto& [declared, header] : node["headers"].members()) {

@@ -1,13 +1,15 @@
 // The operations of a description, as the stage and the rules want to know them.
 #pragma once
 
-#include <cstddef>
 #include <string>
 #include <vector>
 
 #include "description.hpp"
+#include "options.hpp"
 
 namespace openapi {
+
+inline constexpr const char* usual_key_header = "Idempotency-Key";
 
 struct Parameter {
     std::string name;
@@ -15,8 +17,8 @@ struct Parameter {
     bool required = false;
     Place place;
 
-    /// Whether it is called Idempotency-Key, wherever it is.
-    [[nodiscard]] bool named_as_key() const;
+    /// Whether it has the name of this header, wherever it is.
+    [[nodiscard]] bool is_named(std::string_view header) const;
 };
 
 /// An API key that clients send in the query.
@@ -44,12 +46,17 @@ struct ApiOperation {
     std::vector<Parameter> parameters;
     Node body;
     std::vector<ApiResponse> responses;
+    Node servers;     ///< its own, else those of its path, else those of the description
+    Options options;  ///< from x-idempotency and x-body-limit
     bool keyed = false;
     bool key_required = false;
     /// No operation has a parameter Idempotency-Key, and this is the first that writes.
     bool first_without_key = false;
     std::vector<QueryKey> query_keys{};
-    std::size_t body_limit = 0;  ///< x-body-limit, bytes; 0: not given
+
+    [[nodiscard]] std::string key_header() const { return options.value("header", usual_key_header); }
+    /// The path that requests have, once derive_urls has found its prefix.
+    [[nodiscard]] std::string full_path() const { return options.value("prefix", "") + path; }
 };
 
 /// @throws Unusable

@@ -2,6 +2,7 @@
 #include "output.hpp"
 
 #include <algorithm>
+#include <format>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <ostream>
@@ -51,12 +52,47 @@ std::string cpp_name_of(const ApiOperation& operation) {
     return is_reserved(name) ? name + '_' : name;
 }
 
-std::string cpp_string(const std::string& text) { return ordered_json(text).dump(); }
+/// C++ reads the escapes of JSON, but compilers warn of trigraphs, which begin with two question marks.
+std::string cpp_literal(const ordered_json& scalar) {
+    std::string literal;
+    for (const char c : scalar.dump()) {
+        literal += c == '?' && literal.ends_with('?') ? "\\?" : std::string(1, c);
+    }
+    return literal;
+}
+
+std::string cpp_initializer(const std::string& member, const ordered_json& value) {
+    if (member == "ttl") {
+        return std::format("std::chrono::seconds{{{}}}", value.dump());
+    }
+    if (!value.is_array()) {
+        return cpp_literal(value);
+    }
+    std::string elements;
+    for (const ordered_json& element : value) {
+        elements += (elements.empty() ? "" : ", ") + cpp_literal(element);
+    }
+    return std::format("{{{}}}", elements);
+}
 
 /// Whether the stage has to accept a query together with a key, which it refuses by default.
 bool needs_query(const ApiOperation& operation) {
     const auto is_in_query = [](const Parameter& parameter) { return parameter.in == "query"; };
     return operation.keyed && (!operation.query_keys.empty() || std::ranges::any_of(operation.parameters, is_in_query));
+}
+
+/// The members of an Operation that follow key_required.
+Options further_members(const ApiOperation& operation) {
+    Options options = operation.options;
+    if (needs_query(operation)) {
+        options.emplace("allows_query", true);
+    }
+    return members_of_operation(options);
+}
+
+/// Whether x-idempotency names the header with the key, which is then the same for all operations.
+bool names_header(const std::vector<ApiOperation>& operations) {
+    return !operations.empty() && operations.front().options.contains("header");
 }
 
 }  // namespace
@@ -109,18 +145,17 @@ void write_operations(std::ostream& out, const std::vector<ApiOperation>& operat
     for (const ApiOperation& operation : operations) {
         ordered_json entry{{"action", operation.action},
                            {"method", operation.method},
-                           {"path", operation.path},
+                           {"path", operation.full_path()},
                            {"keyed", operation.keyed},
                            {"key_required", operation.key_required}};
-        if (operation.body_limit > 0) {
-            entry["body_limit"] = operation.body_limit;
-        }
-        if (needs_query(operation)) {
-            entry["allows_query"] = true;
-        }
+        entry.update(further_members(operation));
         list.push_back(std::move(entry));
     }
-    out << ordered_json{{"operations", std::move(list)}}.dump(2) << '\n';
+    ordered_json table{{"operations", std::move(list)}};
+    if (names_header(operations)) {
+        table["key_header"] = operations.front().key_header();
+    }
+    out << table.dump(2) << '\n';
 }
 
 void write_cpp(std::ostream& out, const std::vector<ApiOperation>& operations, const std::string& source,
@@ -129,23 +164,28 @@ void write_cpp(std::ostream& out, const std::vector<ApiOperation>& operations, c
         << "// Written by idempotency-openapi operations --cpp; change the description and write it again.\n"
         << "// clang-format off\n#pragma once\n\n#include \"idempotency/stage.hpp\"\n\nnamespace " << namespace_name
         << " {\n\n";
+    if (names_header(operations)) {
+        out << std::format("inline constexpr const char* key_header = {};  // for the stage's option header\n\n",
+                           cpp_literal(operations.front().key_header()));
+    }
     std::map<std::string, Place> names;
     for (const ApiOperation& operation : operations) {
         const std::string name = cpp_name_of(operation);
+        if (name == "key_header" && names_header(operations)) {
+            throw Unusable(operation.place, "has the name key_header of the header's constant; change its operationId");
+        }
         const auto [known, is_new] = names.emplace(name, operation.place);
         if (!is_new) {
             throw Unusable(operation.place, "has the name " + name + " of the operation at " +
                                                 known->second.to_string() + "; change its operationId");
         }
-        out << "inline const idempotency::Route " << name << "{\n    " << cpp_string(operation.method) << ",\n    "
-            << cpp_string(operation.path) << ",\n    {.action = " << cpp_string(operation.action)
+        out << "inline const idempotency::Route " << name << "{\n    " << cpp_literal(operation.method) << ",\n    "
+            << cpp_literal(operation.full_path()) << ",\n    {.action = " << cpp_literal(operation.action)
             << ", .keyed = " << (operation.keyed ? "true" : "false")
             << ", .key_required = " << (operation.key_required ? "true" : "false");
-        if (operation.body_limit > 0) {
-            out << ", .body_limit = " << operation.body_limit;
-        }
-        if (needs_query(operation)) {
-            out << ", .allows_query = true";
+        const Options members = further_members(operation);
+        for (const auto& [member, value] : members.items()) {
+            out << std::format(", .{} = {}", member, cpp_initializer(member, value));
         }
         out << "}};\n\n";
     }

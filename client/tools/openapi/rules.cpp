@@ -2,6 +2,7 @@
 #include "rules.hpp"
 
 #include <algorithm>
+#include <format>
 #include <set>
 
 namespace openapi {
@@ -92,9 +93,13 @@ bool has_version(const ApiResponse& response) {
 
 void key_in_header(const ApiOperation& operation, const Report& report) {
     for (const Parameter& parameter : operation.parameters) {
-        if (!operation.keyed && parameter.named_as_key()) {
+        if (!operation.keyed && parameter.is_named(operation.key_header())) {
             report(parameter.place, "has the parameter " + parameter.name + " with \"in: " + parameter.in +
                                         R"(", so the key is ignored and retries run again; write "in: header")");
+        } else if (!operation.keyed && parameter.is_named(usual_key_header)) {
+            report(parameter.place, std::format("has the parameter {}, but x-idempotency names the header {}, so the"
+                                                " key is ignored and retries run again; rename the parameter",
+                                                parameter.name, operation.key_header()));
         }
     }
 }
@@ -102,11 +107,15 @@ void key_in_header(const ApiOperation& operation, const Report& report) {
 void some_key(const ApiOperation& operation, const Report& report) {
     if (operation.first_without_key) {
         report(operation.place,
-               "and all others have no header parameter Idempotency-Key; add it where a retry must not run again");
+               std::format("and all others have no header parameter {}; add it where a retry must not run again",
+                           operation.key_header()));
     }
 }
 
 void no_query(const ApiOperation& operation, const Report& report) {
+    if (operation.options.value("allows_query", false)) {
+        return;
+    }
     for (const Parameter& parameter : operation.parameters) {
         if (operation.keyed && parameter.in == "query") {
             report(parameter.place, "has the query parameter \"" + parameter.name +
@@ -122,6 +131,9 @@ void no_query(const ApiOperation& operation, const Report& report) {
 }
 
 void json_body(const ApiOperation& operation, const Report& report) {
+    if (operation.options.value("upload", false)) {
+        return;
+    }
     for (const auto& [type, content] : operation.body["content"].members()) {
         if (operation.keyed && !is_json(type)) {
             report(content.place(),
@@ -131,6 +143,9 @@ void json_body(const ApiOperation& operation, const Report& report) {
 }
 
 void json_response(const ApiOperation& operation, const Report& report) {
+    if (operation.options.value("binary", false)) {
+        return;
+    }
     for (const ApiResponse& response : operation.responses) {
         for (const auto& [type, content] : response.node["content"].members()) {
             if (operation.keyed && response.success() && !is_json(type)) {
@@ -180,7 +195,7 @@ void replay_header(const ApiOperation& operation, const Report& report) {
 
 void safe_with_key(const ApiOperation& operation, const Report& report) {
     if (operation.keyed && (operation.method == "GET" || operation.method == "HEAD")) {
-        report(operation.place, "has no effect to protect; drop the parameter Idempotency-Key");
+        report(operation.place, "has no effect to protect; drop the parameter " + operation.key_header());
     }
 }
 

@@ -128,3 +128,4 @@ run operations --cpp --namespace queries --rule keyed-no-query=off queries.yaml 
 printf '%s\n' '#include "operations.hpp"' '#include "keywords.hpp"' '#include "queries.hpp"' \
   'using keywords::register_, keywords::delete_, keywords::import;' >"$work/operations.cpp"
 test_that the_headers_compile_even_with_keywords "${CXX:-c++}" -std=c++23 -fsyntax-only -Wall -Wextra -Werror -I"$root/client/include" -I"$work" "$work/operations.cpp"
+"$root/tests/tools/openapi/routes.sh" || failed=1
