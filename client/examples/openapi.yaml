@@ -8,11 +8,15 @@ info:
     name: PostgreSQL License
     identifier: PostgreSQL
 servers:
-  - url: http://127.0.0.1:8080
+  - url: http://127.0.0.1:8080/api/v1
+x-idempotency:
+  redirects: false # the contract of this API rolls back after every 3xx
 security:
   - principal: []
 paths:
   /health:
+    servers:
+      - url: http://127.0.0.1:8080
     get:
       operationId: health
       summary: Whether the server runs
@@ -27,7 +31,7 @@ paths:
                 required: [status]
                 properties:
                   status: {type: string, const: ok}
-  /api/v1/orders:
+  /orders:
     get:
       operationId: listOrders
       x-authz-action: orders.list
@@ -74,7 +78,7 @@ paths:
         "415": {$ref: "#/components/responses/Problem"}
         "422": {$ref: "#/components/responses/KeyReuse"}
         "503": {$ref: "#/components/responses/Unavailable"}
-  /api/v1/orders/{id}:
+  /orders/{id}:
     parameters:
       - name: id
         in: path
@@ -132,7 +136,7 @@ paths:
         "409": {$ref: "#/components/responses/Conflict"}
         "422": {$ref: "#/components/responses/KeyReuse"}
         "503": {$ref: "#/components/responses/Unavailable"}
-  /api/v1/tokens:
+  /tokens:
     post:
       operationId: createToken
       x-authz-action: tokens.create
@@ -160,7 +164,7 @@ paths:
         "409": {$ref: "#/components/responses/Conflict"}
         "422": {$ref: "#/components/responses/KeyReuse"}
         "503": {$ref: "#/components/responses/Unavailable"}
-  /api/v1/notes:
+  /notes:
     post:
       operationId: createNote
       x-authz-action: notes.create
