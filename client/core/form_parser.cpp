@@ -6,7 +6,7 @@
 #include <cstring>
 #include <utility>
 
-#include "text.hpp"
+#include "core/text.hpp"
 
 namespace idempotency {
 namespace {
@@ -32,18 +32,6 @@ std::string lower_case_token(std::string_view text) {
         c = c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
     }
     return token;
-}
-
-std::string percent_decoded(std::string_view text) {
-    std::string bytes;
-    while (!text.empty()) {
-        unsigned char byte = 0;
-        const bool is_escape = text.front() == '%' && text.size() >= 3 &&
-                               std::from_chars(text.data() + 1, text.data() + 3, byte, 16).ptr == text.data() + 3;
-        bytes += is_escape ? static_cast<char>(byte) : text.front();
-        text.remove_prefix(is_escape ? 3 : 1);
-    }
-    return bytes;
 }
 
 std::string form_decoded(std::string_view text) {
@@ -107,6 +95,18 @@ std::optional<FormPart> parse_form_part(std::string_view text) {
 }
 
 }  // namespace
+
+std::string percent_decoded(std::string_view text) {
+    std::string bytes;
+    while (!text.empty()) {
+        unsigned char byte = 0;
+        const bool is_escape = text.front() == '%' && text.size() >= 3 &&
+                               std::from_chars(text.data() + 1, text.data() + 3, byte, 16).ptr == text.data() + 3;
+        bytes += is_escape ? static_cast<char>(byte) : text.front();
+        text.remove_prefix(is_escape ? 3 : 1);
+    }
+    return bytes;
+}
 
 std::string media_type_of(std::string_view header_value) { return lower_case_token(take_until(header_value, ";")); }
 

@@ -15,6 +15,9 @@ struct FormPart {
     std::string content;
 };
 
+/// Decodes each %XX, and leaves any other percent sign as it is.
+[[nodiscard]] std::string percent_decoded(std::string_view text);
+
 /// A header value such as `multipart/form-data; boundary=x`, in lower case and without its parameters.
 [[nodiscard]] std::string media_type_of(std::string_view header_value);
 

@@ -10,7 +10,7 @@
 #include "core/hex.hpp"
 #include "core/long_numbers.hpp"
 #include "core/sha256.hpp"
-#include "text.hpp"
+#include "core/text.hpp"
 
 namespace idempotency {
 namespace {

@@ -147,7 +147,7 @@ TEST(SealedFormat, ReadsTheListsOfSecretsInTheVectors) {
             continue;
         }
         const auto label_of = [](const json& secret) { return Secret(secret.get<std::string>()).label(); };
-        EXPECT_TRUE(std::ranges::equal(sealing::secrets_in(text), vector["secrets"], {}, &Secret::label, label_of))
+        EXPECT_TRUE(std::ranges::equal(sealing::secrets_in(text).all, vector["secrets"], {}, &Secret::label, label_of))
             << text;
     }
 }
@@ -164,7 +164,7 @@ protected:
         return request.unseal(request.seal(response), std::nullopt).value();
     }
 
-    const std::vector<Secret> secrets = sealing::secrets_in(new_secret);
+    const std::vector<Secret> secrets = sealing::secrets_in(new_secret).all;
     Operation operation{.action = "POST /orders"};
     const sealing::SealedRequest request{secrets, operation, an_id, std::string(64, '0')};
 };

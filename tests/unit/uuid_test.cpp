@@ -1,6 +1,8 @@
 // UUIDs as text.
 #include <gtest/gtest.h>
 
+#include <chrono>
+#include <set>
 #include <string>
 
 #include "idempotency/core/uuid.hpp"
@@ -27,4 +29,18 @@ TEST(Uuid, KnowsOrderVersionAndVariant) {
     EXPECT_EQ(first_version->version(), 1);
     EXPECT_TRUE(first_version->is_rfc9562());
     EXPECT_FALSE(Uuid{}.is_rfc9562());
+}
+
+TEST(Uuid, OfVersion7HasThePresentTimeAndIsNew) {
+    const auto now = [] { return std::chrono::system_clock::now().time_since_epoch() / std::chrono::milliseconds(1); };
+    std::set<Uuid> made;
+    for (int round = 0; round < 1000; ++round) {
+        const auto before = now();
+        const Uuid uuid = Uuid::v7();
+        EXPECT_GE(uuid.unix_milliseconds(), before);
+        EXPECT_LE(uuid.unix_milliseconds(), now());
+        EXPECT_EQ(uuid.version(), 7);
+        EXPECT_TRUE(uuid.is_rfc9562());
+        EXPECT_TRUE(made.insert(uuid).second);
+    }
 }

@@ -2,6 +2,7 @@
 // Adapters translate to and from them; the stage and handlers work on them.
 #pragma once
 
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -28,11 +29,15 @@ public:
 
     /// The lines as pairs of name and value, in order.
     [[nodiscard]] auto begin() const noexcept { return fields_.begin(); }
+    /// The end of the lines.
     [[nodiscard]] auto end() const noexcept { return fields_.end(); }
 
 private:
     std::vector<std::pair<std::string, std::string>> fields_;
 };
+
+/// The values of the parameters in a path, by their names.
+using PathParameters = std::map<std::string, std::string>;
 
 /// A request with its whole body read.
 struct IDEMPOTENCY_EXPORT Request {
@@ -40,6 +45,9 @@ struct IDEMPOTENCY_EXPORT Request {
     std::string target;  ///< request target as sent: escaped path, perhaps with a query
     Headers headers;     ///< every header line, as sent
     std::string body;    ///< decoded, empty when there is none
+    /// The decoded values for a route such as /orders/{id}: request.path_parameters.at("id"). Route::match and our
+    /// adapters set them.
+    PathParameters path_parameters = {};
 
     /// The escaped path without the query: what the fingerprint covers.
     [[nodiscard]] std::string_view path() const noexcept;

@@ -14,7 +14,7 @@
 //
 // Here, execute is your own function, which throws if its statement fails. The first delivery runs create_invoice, and
 // a later delivery skips it. In both cases, acknowledge the message after COMMIT has succeeded. If you have an
-// idempotency::Transaction, pass its native_handle().
+// idempotency::Transaction, such as that of a handler or of Pool::run, pass it in place of the connection.
 //
 // WHEN SOMETHING FAILS
 //
@@ -82,8 +82,7 @@
 
 #include "idempotency/core/export.hpp"
 #include "idempotency/error.hpp"
-
-struct pg_conn;  // libpq's PGconn
+#include "idempotency/transaction.hpp"
 
 namespace idempotency {
 
@@ -120,5 +119,9 @@ public:
 /// @throws std::invalid_argument if the consumer or the id is empty, the id is a placeholder, or the ttl
 ///   is not positive
 IDEMPOTENCY_EXPORT bool handle_once(pg_conn* connection, const Message& message, const std::function<void()>& callback);
+
+/// The same on a Transaction, whose deadline then covers our statements too.
+IDEMPOTENCY_EXPORT bool handle_once(Transaction& transaction, const Message& message,
+                                    const std::function<void()>& callback);
 
 }  // namespace idempotency

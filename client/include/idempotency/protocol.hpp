@@ -148,7 +148,7 @@ public:
 
     /// The JSON result of a step that has ended.
     /// @throws the exception of the step. If the step was refused, the request gets that refusal, even if the handler
-    /// catches the exception.
+    /// catches the exception. A Problem that a step of Stage has stored is thrown too, but the handler can catch that.
     [[nodiscard]] std::string result(Respond end);
 
     /// A context for the next run of the handler.

@@ -8,7 +8,7 @@
 #include "core/final_status.hpp"
 #include "log/refusal_advice.hpp"
 #include "idempotency/detail/failover.hpp"
-#include "http/location.hpp"
+#include "http/derived_headers.hpp"
 #include "log/log_text.hpp"
 #include "retry/retry.hpp"
 #include "base/program_error.hpp"
@@ -138,18 +138,27 @@ std::optional<Problem> IncomingRequest::find_key() {
         return content_too_large(operation);
     }
     key = header.value_or("");  // idempotency_open refuses an empty key
-    const bool seals = !service->secrets.empty();
-    plain_fingerprints_.current =
-        is_above_limit ? fingerprint_of_bytes(http) : fingerprint_of(http, operation.ignored_fields, seals);
-    may_have_older_ = !is_above_limit;
-    if (seals) {
-        sealed_.emplace(service->secrets, operation, owner(), plain_fingerprints_.current);
-        // We cannot wait for a mismatch here, because PostgreSQL would replace a draft from before the ignored fields.
-        if (!operation.ignored_fields.empty()) {
-            add_older_fingerprints();
-        }
-    }
+    take_fingerprints(is_above_limit);
     return std::nullopt;
+}
+
+void IncomingRequest::take_fingerprints(bool is_above_limit) {
+    const auto hash = [&](bool to_seal) {
+        return is_above_limit ? fingerprint_of_bytes(http) : fingerprint_of(http, operation.ignored_fields, to_seal);
+    };
+    const sealing::Secrets& secrets = service->secrets;
+    plain_fingerprints_.current = hash(!secrets.all.empty());
+    may_have_older_ = !is_above_limit;
+    if (secrets.all.empty()) {
+        return;
+    }
+    sealed_.emplace(secrets.all, operation, owner(), plain_fingerprints_.current);
+    if (secrets.writes_plain) {
+        sealed_->write_plain(hash(false));
+    } else if (!operation.ignored_fields.empty()) {
+        // We cannot wait for a mismatch here, because PostgreSQL would replace a draft from before the ignored fields.
+        add_older_fingerprints();
+    }
 }
 
 /// The client relies on its key, which protects nothing without a user. So the handler must not run.
@@ -164,7 +173,7 @@ Problem IncomingRequest::refuse_key_without_user() const {
 
 store::Opening IncomingRequest::opening() const {
     const Fingerprints& fingerprints = sealed_ ? sealed_->fingerprints() : plain_fingerprints_;
-    return {operation, service->options, actor, key.value(), fingerprints, correlation_id, is_sealed()};
+    return {operation, service->options, actor, key.value(), fingerprints, correlation_id, sealed_.has_value()};
 }
 
 bool IncomingRequest::revise_fingerprints(const store::Result& opened) {
@@ -208,7 +217,8 @@ Query IncomingRequest::close(const store::Installation& installation, const std:
     if (ending.is_incomplete) {
         return store::close(installation, claim, {response.status, {}, {}}, ending);
     }
-    if (!sealed_ || ending.is_secret) {  // PostgreSQL never gets a one-time secret, so there is nothing to seal
+    if (!sealed_ || !sealed_->seals() ||
+        ending.is_secret) {  // PostgreSQL never gets a one-time secret, so there is nothing to seal
         return store::close(installation, claim, response, ending);
     }
     ending.unsealed_size = response.body.size();
@@ -220,7 +230,7 @@ Query IncomingRequest::close(const store::Installation& installation, const std:
 }
 
 void IncomingRequest::apply(store::Result stored, bool is_secret, http::Response& response) const {
-    if (sealed_ && !is_secret) {
+    if (sealed_ && sealed_->seals() && !is_secret) {
         sealed_->add_our_headers(response);
     } else {
         store::apply(std::move(stored), response);

@@ -49,7 +49,7 @@ struct IncomingRequest {
     /// What idempotency_open needs to know about the request, which must have a key.
     [[nodiscard]] store::Opening opening() const;
 
-    [[nodiscard]] bool is_sealed() const noexcept { return sealed_.has_value(); }
+    [[nodiscard]] bool is_sealed() const noexcept { return sealed_ && sealed_->seals(); }
 
     /// Takes each reply of idempotency_open, and changes the fingerprints in opening() if others may match the key's
     /// row: those under another of our secrets, plain ones, or older ones.
@@ -122,6 +122,7 @@ struct IncomingRequest {
 
 private:
     std::optional<Problem> find_key();
+    void take_fingerprints(bool is_above_limit);
     [[nodiscard]] Problem refuse_key_without_user() const;
     bool add_older_fingerprints();
     [[nodiscard]] bool adopt_secret(const store::Result& opened);

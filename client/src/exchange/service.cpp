@@ -35,18 +35,18 @@ Options completed(Options options, std::string_view header, std::string_view key
 
 /// Handlers that were written without keys can return anything, such as a token, so their responses are always sealed.
 /// Other services store plain rows, unless their options ask for more.
-std::vector<sealing::Secret> secrets_of(const Options& options) {
+sealing::Secrets secrets_of(const Options& options) {
     const bool always_seals = options.existing_handlers || options.atomic == false;
     if (!always_seals && options.secret.empty()) {
         return {};
     }
-    std::vector<sealing::Secret> secrets = sealing::secrets_in(options.secret);
-    if (secrets.empty() && always_seals) {
+    sealing::Secrets secrets = sealing::secrets_in(options.secret, /*allows_plain=*/!always_seals);
+    if (secrets.all.empty() && always_seals) {
         // NOLINTNEXTLINE(concurrency-mt-unsafe): unsafe only while the application changes its environment
         const char* const variable = std::getenv("IDEMPOTENCY_SECRET");
         secrets = sealing::secrets_in(variable != nullptr ? variable : "");
     }
-    if (secrets.empty()) {
+    if (secrets.all.empty()) {
         throw ProgramError("there is no secret to encrypt the stored responses. " +
                            std::string(sealing::how_to_set_secret));
     }

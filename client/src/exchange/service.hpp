@@ -38,7 +38,7 @@ struct Service::State {
     const std::string key_format;
     const Options options;  ///< its string_view members point to `header` and `key_format` above
     /// The first secret seals new keys, and the others continue theirs. Without any, responses are stored as they are.
-    const std::vector<sealing::Secret> secrets;
+    const sealing::Secrets secrets;
     const WallClock clock;  ///< empty if keys go by PostgreSQL's clock
     Turns turns;
     /// Whether the database seems to be down: an idempotency_open with "mark_first" has failed without a SQLSTATE, and

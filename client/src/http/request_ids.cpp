@@ -6,6 +6,7 @@
 #include <unistd.h>  // declares getentropy on Alpine
 
 #include <algorithm>
+#include <chrono>
 #include <stdexcept>
 
 #include "core/guests.hpp"
@@ -28,6 +29,17 @@ Uuid random_uuid() {
     random.bytes[6] = static_cast<std::uint8_t>((random.bytes[6] & 0x0F) | 0x40);
     random.bytes[8] = static_cast<std::uint8_t>((random.bytes[8] & 0x3F) | 0x80);
     return random;
+}
+
+Uuid Uuid::v7() {
+    const auto now = std::chrono::floor<std::chrono::milliseconds>(std::chrono::system_clock::now());
+    const auto milliseconds = static_cast<std::uint64_t>(now.time_since_epoch().count());
+    Uuid made = random_uuid();
+    for (std::size_t i = 0; i < 6; ++i) {
+        made.bytes.at(i) = static_cast<std::uint8_t>(milliseconds >> (40 - 8 * i));
+    }
+    made.bytes[6] = static_cast<std::uint8_t>((made.bytes[6] & 0x0F) | 0x70);
+    return made;
 }
 
 std::string correlation_id_of(const http::Request& request) {

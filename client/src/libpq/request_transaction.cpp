@@ -2,9 +2,9 @@
 #include "request_transaction.hpp"
 
 #include <memory>
+#include <utility>
 
 #include "store/queries.hpp"
-#include "transaction_state.hpp"
 
 namespace idempotency {
 namespace {
@@ -38,7 +38,15 @@ void require_no_error_of_ours(std::string_view sqlstate) {
 }  // namespace
 
 RequestTransaction::RequestTransaction(ConnectionSource& source)
-    : source_(source), transaction_(TransactionAccess::without_connection()) {}
+    : source_(source), transaction_(TransactionAccess::without_connection()) {
+    replace_state({});
+}
+
+/// The state keeps its address, because connect() runs inside of its functions.
+void RequestTransaction::replace_state(TransactionAccess::State state) noexcept {
+    state.connect = [this] { connect(); };
+    *TransactionAccess::state(transaction_) = std::move(state);
+}
 
 PGconn* RequestTransaction::borrow(TimePoint deadline) {
     PGconn* const connection = borrowed_.emplace(source_, deadline).connection;
@@ -47,15 +55,37 @@ PGconn* RequestTransaction::borrow(TimePoint deadline) {
 }
 
 void RequestTransaction::begin(TimePoint deadline) {
-    auto& state = TransactionAccess::state(transaction_);
-    state = TransactionAccess::State::begin(borrow(deadline), deadline);
-    state->borrow = [this] { return borrow(no_deadline); };
+    replace_state(std::move(*TransactionAccess::State::begin(borrow(deadline), deadline)));
+    const auto& state = TransactionAccess::state(transaction_);
     std::shared_ptr<RequestScope>& request = state->session->request;
     // If the connection already has a request, this is a nested request: a handler has called Stage::handle, and the
     // ConnectionSource has returned the handler's own connection.
     if (!request) {
         request = std::make_shared<RequestScope>();
         request->outermost = state.get();
+    }
+}
+
+void RequestTransaction::defer(std::function<void()> open) { deferred_ = std::move(open); }
+
+void RequestTransaction::rethrow_failed_begin() const {
+    if (failed_begin_) {
+        std::rethrow_exception(failed_begin_);
+    }
+}
+
+void RequestTransaction::connect() {
+    rethrow_failed_begin();  // or a handler that catches the exception would go on without StageOptions::at_begin
+    if (!deferred_) {        // for a hook
+        replace_state({borrow(no_deadline), /*owned=*/true, no_deadline});
+        return;
+    }
+    try {
+        std::exchange(deferred_, nullptr)();
+    } catch (...) {
+        give_back();
+        failed_begin_ = std::current_exception();
+        throw;
     }
 }
 
@@ -77,9 +107,9 @@ void RequestTransaction::give_back() noexcept {
         release_locks_after_error(state);
         state.session->request.reset();
     }
-    TransactionAccess::State without_connection;
-    without_connection.borrow = std::move(state.borrow);
-    state = std::move(without_connection);
+    replace_state({});
+    deferred_ = nullptr;
+    failed_begin_ = nullptr;
     borrowed_.reset();
 }
 
@@ -91,7 +121,7 @@ void RequestTransaction::enter_handler(bool holds_key, std::vector<std::function
     }
     // BEGIN and SAVEPOINT normally stay queued until the handler's first statement. With the application's own pool,
     // the handler can use the connection directly and bypass that queue, so send them now.
-    if (dynamic_cast<const Pool*>(&source_) == nullptr) {
+    if (!has_our_pool()) {
         TransactionAccess::state(transaction_)->flush_queue();
     }
     session_of(transaction_).last_error.clear();

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <chrono>
+#include <exception>
 #include <functional>
 #include <optional>
 #include <string>
@@ -10,6 +11,7 @@
 #include "idempotency/pool.hpp"
 #include "idempotency/protocol.hpp"
 #include "idempotency/transaction.hpp"
+#include "transaction_state.hpp"
 
 namespace idempotency {
 
@@ -26,6 +28,14 @@ public:
     /// Borrows a connection, and opens the transaction of an attempt.
     /// @throws Error 08001
     void begin(std::chrono::steady_clock::time_point deadline);
+
+    /// Borrows nothing yet. The first use of the Transaction calls `open`, which has to call begin().
+    void defer(std::function<void()> open);
+    /// Throws the exception with which that function has failed, if it has.
+    void rethrow_failed_begin() const;
+
+    [[nodiscard]] bool has_begun() const noexcept { return borrowed_.has_value(); }
+    [[nodiscard]] bool has_our_pool() const noexcept { return dynamic_cast<const Pool*>(&source_) != nullptr; }
 
     /// Rolls back unless the transaction has committed, and returns the connection to its source.
     void give_back() noexcept;
@@ -46,10 +56,15 @@ private:
     [[nodiscard]] bool is_outermost() const noexcept;
     [[nodiscard]] unsigned activity() const noexcept;
     [[nodiscard]] pg_conn* borrow(std::chrono::steady_clock::time_point deadline);
+    /// Gives the Transaction a connection when it is used without one.
+    void connect();
+    void replace_state(TransactionAccess::State state) noexcept;
 
     ConnectionSource& source_;
     std::optional<Loan> borrowed_;
     Transaction transaction_;
+    std::function<void()> deferred_;
+    std::exception_ptr failed_begin_;
     unsigned activity_before_ = 0;
 };
 

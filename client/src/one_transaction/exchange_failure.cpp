@@ -34,7 +34,7 @@ Next Exchange::StateMachine::failed(std::exception_ptr exception) {
         std::rethrow_exception(exception);
     } catch (const StepRefused& refused) {
         asked_at_ = Clock::now();
-        return refuse(refused.response);
+        return pass_on(refused.response);
     } catch (const Error& error) {
         return failed_with(error, exception);
     } catch (...) {
@@ -121,7 +121,7 @@ Next Exchange::StateMachine::in_progress() {
     if (const auto installation = request->service->installation()) {
         problem.type = store::type_of_problem(*installation, problem.code);
     }
-    return refuse(problem.to_response(request->correlation_id));
+    return pass_on(problem.to_response(request->correlation_id));
 }
 
 }  // namespace idempotency::protocol

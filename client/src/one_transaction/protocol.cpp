@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "exchange.hpp"
+#include "store/step_refusal.hpp"
 
 namespace idempotency::protocol {
 namespace {
@@ -83,6 +84,10 @@ std::string Exchange::result(Respond end) {
         std::rethrow_exception(own.error);
     }
     machine_->request->steps.add_done(own.name);
+    if (std::optional<Problem> refusal = store::refusal_in(end.response.body)) {
+        machine_->request->steps.add_stored_problem(refusal->status);
+        throw *std::move(refusal);
+    }
     return std::move(end.response.body);
 }
 

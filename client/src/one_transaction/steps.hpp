@@ -3,6 +3,7 @@
 
 #include <cstddef>
 #include <exception>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -28,6 +29,10 @@ public:
     /// we pass the count() from its start, so that those nested steps can run again.
     void forget_after(std::size_t count) { done_.resize(count); }
 
+    /// Notes the status of a Problem that a step has stored. A response with that status is final, like the step.
+    void add_stored_problem(int status) { stored_problems_.insert(status); }
+    [[nodiscard]] bool has_refused_with(int status) const { return stored_problems_.contains(status); }
+
     /// Lets no further step run, after a step was refused or has failed temporarily. A retry will continue at that
     /// step, so the handler must not catch the error and run other steps in its place. Only the first reason is kept.
     void stop(std::exception_ptr reason) noexcept;
@@ -36,6 +41,7 @@ public:
 
 private:
     std::vector<std::string> done_;
+    std::set<int> stored_problems_;
     std::exception_ptr refusal_;
 };
 

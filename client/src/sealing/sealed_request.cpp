@@ -132,9 +132,13 @@ SealedRequest::SealedRequest(std::span<const Secret> secrets, const Operation& o
       secret_(&secrets.front()),
       fingerprints_(keyed_with(*secret_)) {}
 
+void SealedRequest::write_plain(std::string fingerprint) {
+    fingerprints_ = {plain_.emplace(std::move(fingerprint)), {}};
+}
+
 void SealedRequest::add_older(std::vector<std::string> hashes) {
     hashes_.older = std::move(hashes);
-    fingerprints_ = keyed_with(*secret_);
+    fingerprints_ = plain_ ? Fingerprints{*plain_, hashes_.older} : keyed_with(*secret_);
 }
 
 const Secret* SealedRequest::find(std::string_view label) const noexcept {
@@ -161,6 +165,7 @@ bool SealedRequest::adopt(std::string_view stored_fingerprint) {
     const auto older = std::ranges::find(candidates.older, stored_fingerprint);
     fingerprints_ = {older != candidates.older.end() ? *older : candidates.current, {}};
     secret_ = secret;
+    plain_.reset();
     return true;
 }
 
@@ -198,6 +203,9 @@ std::optional<http::Response> SealedRequest::unseal(const http::Response& replay
         secret->unseal({owner_, fingerprints_.current, step}, replay.status, replay.body);
     for (auto older = fingerprints_.older.begin(); !response && older != fingerprints_.older.end(); ++older) {
         response = secret->unseal({owner_, *older, step}, replay.status, replay.body);
+    }
+    if (!response && plain_) {  // a process that seals does not mark wide numbers
+        response = secret->unseal({owner_, hashes_.current, step}, replay.status, replay.body);
     }
     if (!response) {
         return std::nullopt;

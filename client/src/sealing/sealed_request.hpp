@@ -22,6 +22,12 @@ public:
     /// @param hash the plain fingerprint of the request
     SealedRequest(std::span<const Secret> secrets, const Operation& operation, std::string owner, std::string hash);
 
+    /// Writes a plain row with this fingerprint, unless adopt() finds that the key has a secret. Call it first.
+    void write_plain(std::string fingerprint);
+
+    /// False for a plain row. Then only unseal() can be needed, because a process that seals may have continued it.
+    [[nodiscard]] bool seals() const noexcept { return !plain_; }
+
     /// Sends these plain fingerprints too, keyed like the current one. Call it before adopt().
     void add_older(std::vector<std::string> hashes);
 
@@ -57,7 +63,8 @@ private:
     const Operation* operation_;
     std::string owner_;
     Fingerprints hashes_;
-    const Secret* secret_;  ///< the secret that seals
+    const Secret* secret_;              ///< the secret that seals
+    std::optional<std::string> plain_;  ///< the fingerprint of write_plain(), until a secret is adopted
     Fingerprints fingerprints_;
 };
 

@@ -246,17 +246,21 @@ std::optional<http::Response> Secret::unseal(const Row& row, int status, std::st
     return response_in_plaintext(status, std::move(plaintext));
 }
 
-std::vector<Secret> secrets_in(std::string_view list) {
-    std::vector<Secret> secrets;
+Secrets secrets_in(std::string_view list, bool allows_plain) {
+    Secrets secrets;
     for (const auto entry : std::views::split(list, ',')) {
         const std::string_view text = without_white_space({entry.begin(), entry.end()});
         if (text.empty()) {
             continue;
         }
+        if (allows_plain && text == "plain") {
+            secrets.writes_plain |= secrets.all.empty();
+            continue;
+        }
         if (text.size() < shortest_secret) {
             throw ProgramError("a secret has fewer than 32 bytes. " + std::string(how_to_set_secret));
         }
-        secrets.emplace_back(text);
+        secrets.all.emplace_back(text);
     }
     return secrets;
 }

@@ -65,9 +65,17 @@ private:
     std::string label_;
 };
 
+/// What the option secret says.
+struct Secrets {
+    std::vector<Secret> all;
+    /// Whether the list begins with the word plain. New keys then get plain rows, and the secrets only continue theirs.
+    bool writes_plain = false;
+};
+
 /// Reads a list of secrets that are separated by commas. White space and empty entries are ignored.
+/// @param allows_plain whether the word plain can be in the list
 /// @throws ProgramError if a secret is too short
-[[nodiscard]] std::vector<Secret> secrets_in(std::string_view list);
+[[nodiscard]] Secrets secrets_in(std::string_view list, bool allows_plain = false);
 
 /// The end of each message about a missing or short secret.
 inline constexpr std::string_view how_to_set_secret =

@@ -168,7 +168,7 @@ std::string facts_of(const http::Response& response, const Ending& ending) {
         {"resumed", ending.is_resumed},
         {"incomplete", ending.is_incomplete},
         {"marked", ending.has_mark},
-        {"final", std::ranges::count(ending.operation.final_statuses, response.status) > 0},
+        {"final", ending.is_final || std::ranges::count(ending.operation.final_statuses, response.status) > 0},
         {"temporary", ending.frees_key || is_temporary(ending.operation, response.status)}};
     for (const auto& [name, is_set] : flags) {
         if (is_set) {

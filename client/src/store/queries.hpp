@@ -53,6 +53,7 @@ struct Ending {
     /// The steps that the attempt has finished or skipped. It matters only for an error.
     std::optional<std::vector<std::string>> steps = {};
     bool is_resumed = false;  ///< whether an earlier attempt had finished steps when the handler began
+    bool is_final = false;    ///< store the error as if its status were in Operation::final_statuses
 };
 
 /// Whether the application has listed this status in Operation::temporary_statuses. The statuses that are temporary for

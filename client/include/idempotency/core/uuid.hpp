@@ -22,6 +22,11 @@ struct IDEMPOTENCY_EXPORT Uuid {
     /// @return the value, or nothing when `text` has another form. Never throws.
     [[nodiscard]] static std::optional<Uuid> parse(std::string_view text) noexcept;
 
+    /// Makes a new UUID of version 7, as a key has to be by default: the present millisecond, and 74 random bits. So
+    /// those of one millisecond have no order.
+    /// @throws std::runtime_error if the system has no random numbers
+    [[nodiscard]] static Uuid v7();
+
     /// The UUID of something that has another id: Uuid::of("user", 4711). The same values always give the same UUID, in SQL
     /// idempotency_key('user', '4711').
     /// @throws std::bad_alloc
