@@ -4,7 +4,6 @@
 #include <gtest/gtest.h>
 
 #include <idempotency/stage.hpp>
-#include <random>
 
 namespace my_shop {
 using namespace idempotency;
@@ -17,12 +16,12 @@ http::Response add_note(const http::Request& request, Context& context) {
 TEST(AddNote, StoresOneNoteForARequestAndItsRetry) {
     Pool pool(TEST_DATABASE, 1);  // one connection, which has the temporary table
     pool.run([](Transaction& tx) { tx.execute("CREATE TEMP TABLE notes (body text)"); });
-    const Stage stage(pool, {.create_principals = true, .key_format = "text"});
+    const Stage stage(pool, {.create_principals = true});
 
     const Operation operation{.action = "notes.add", .keyed = true};
     const auto ann = [](const http::Request&) { return Actor::of("ann"); };
     http::Request request{"POST", "/notes", {}, "tea"};
-    request.headers.set("Idempotency-Key", std::to_string(std::random_device()()));
+    request.headers.set("Idempotency-Key", Uuid::v7().to_string());
     EXPECT_EQ(stage.handle(operation, ann, request, add_note).status, 201);
     EXPECT_EQ(stage.handle(operation, ann, request, add_note).status, 201);
 

@@ -197,6 +197,48 @@ paths:
         "413": {$ref: "#/components/responses/Problem"}
         "415": {$ref: "#/components/responses/Problem"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /batch:
+    post:
+      operationId: runBatch
+      x-authz-action: batch.run
+      x-body-limit: 1048576
+      summary: Run the requests of an outbox in order; each has its own key, and commits by itself
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: array
+              maxItems: 100
+              items:
+                type: object
+                required: [key, method, path]
+                properties:
+                  key: {type: string, format: uuid}
+                  method: {type: string}
+                  path: {type: string}
+                  if_match: {type: string}
+                  body: {type: object}
+      responses:
+        "200":
+          description: The response to each item. After a 5xx or a timeout, send the whole batch again.
+          headers:
+            Correlation-Id: {$ref: "#/components/headers/CorrelationId"}
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  type: object
+                  required: [status, replay]
+                  properties:
+                    status: {type: integer}
+                    replay: {type: boolean}
+                    body: {type: object}
+        "400": {$ref: "#/components/responses/Problem"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "413": {$ref: "#/components/responses/Problem"}
+        "503": {$ref: "#/components/responses/Unavailable"}
 components:
   securitySchemes:
     principal:

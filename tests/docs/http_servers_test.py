@@ -159,6 +159,9 @@ def flags_of_server(example: str) -> list[str]:
     if example == "existing_pistache.cpp":
         run("tests/support/packages.sh", "libpistache-dev")
         return [*flags_of("libpistache"), "-Wno-template-body"]
+    if example == "stage_on_poco.cpp":
+        run("tests/support/packages.sh", "libpoco-dev")
+        return ["-lPocoNet", "-lPocoFoundation"]
     if example == "other_server.cpp":
         run("tests/support/packages.sh", "libpoco-dev", "libpqxx-dev")
         # libpqxx 6 includes <ciso646>, which warns of itself.

@@ -16,7 +16,7 @@ idempotency_require_library(httplib httplib::httplib cpp-httplib)
 idempotency_require_library(prometheus-cpp prometheus-cpp::core prometheus-cpp-core)
 
 # As objects, the sources compile while the library is still being built.
-add_library(orders_objects OBJECT main.cpp routes.cpp httplib_server.cpp orders.cpp demo_behaviour.cpp)
+add_library(orders_objects OBJECT main.cpp routes.cpp batch.cpp httplib_server.cpp orders.cpp demo_behaviour.cpp)
 set_target_properties(orders_objects PROPERTIES OPTIMIZE_DEPENDENCIES ON)
 target_link_libraries(orders_objects PUBLIC idempotency::idempotency httplib::httplib prometheus-cpp::core
   CLI11::CLI11 OpenSSL::Crypto nlohmann_json::nlohmann_json Threads::Threads)

@@ -142,8 +142,10 @@ private:
         const std::string_view target(request.target().data(), request.target().size());
         const std::string_view path = target.substr(0, target.find('?'));
         const std::string_view method(request.method_string().data(), request.method_string().size());
-        if (const Route* const route = service_.routes.match(method, path)) {
-            return adapter_.handle(route->entry.operation, route->handler, request);
+        for (const Route& route : service_.routes.all()) {
+            if (auto response = adapter_.try_route(route.entry, route.handler, request)) {
+                return *std::move(response);
+            }
         }
         if ((path == "/health" || path == "/metrics") && (method == "GET" || method == "HEAD")) {
             return path == "/health" ? plain(request, R"({"status":"ok"})", "application/json")

@@ -17,21 +17,7 @@ namespace {
 
 void add_routes(httplib::Server& server, const idempotency::HttplibAdapter& adapter, const Service& service) {
     for (const Route& route : service.routes.all()) {
-        const std::string& method = route.entry.method;
-        std::string pattern = route.entry.path;
-        if (const std::size_t parameter = pattern.find("{id}"); parameter != std::string::npos) {
-            pattern.replace(parameter, 4, "([^/]+)");
-        }
-        auto handler = adapter.wrap(route.entry.operation, route.handler);
-        if (method == "GET") {
-            server.Get(pattern, std::move(handler));  // and HEAD
-        } else if (method == "POST") {
-            server.Post(pattern, std::move(handler));
-        } else if (method == "PUT") {
-            server.Put(pattern, std::move(handler));
-        } else if (method == "DELETE") {
-            server.Delete(pattern, std::move(handler));
-        }
+        adapter.add(server, route.entry, route.handler);
     }
     server.Get("/health", [](const httplib::Request&, httplib::Response& response) {
         response.set_content(R"({"status":"ok"})", "application/json");

@@ -111,7 +111,7 @@ int serve(const Options& options) {
                             .transaction_pooler = options.transaction_pooler});
     const idempotency::Stage stage(pool, {.observer = &observer});
     const auto metrics = [&] { return prometheus::TextSerializer().Serialize(registry.Collect()); };
-    const orders::Service service{stage,           authenticate_by(pool),     orders::Routes(options.demo),  metrics,
+    const orders::Service service{stage,           authenticate_by(pool),     orders::Routes(stage, options.demo),  metrics,
                                   options.threads, contents_of(options.shop), [&] { return accounts(pool); }};
     auto* const serve_it = options.http == "beast" ? orders::serve_with_beast : orders::serve_with_httplib;
     serve_it(service, host, port,

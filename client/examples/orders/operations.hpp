@@ -42,4 +42,9 @@ inline const idempotency::Route create_note{
     "/api/v1/notes",
     {.action = "notes.create", .keyed = false, .key_required = false, .body_limit = 1048576, .redirects = false}};
 
+inline const idempotency::Route run_batch{
+    "POST",
+    "/api/v1/batch",
+    {.action = "batch.run", .keyed = false, .key_required = false, .body_limit = 1048576, .redirects = false}};
+
 }  // namespace orders::operations

@@ -85,17 +85,12 @@ std::variant<OrderInput, Problem> order_input(const http::Request& request) {
 
 Problem sold_out() { return {409, "sold_out", "This sku is sold out."}; }
 
-/// The order's id at the end of the path; nothing when it is no UUID.
-std::optional<Uuid> id_of(const http::Request& request) {
-    const std::string_view path = request.path();
-    return Uuid::parse(path.substr(path.rfind('/') + 1));
-}
+/// The order's id in the path; nothing when it is no UUID.
+std::optional<Uuid> id_of(const http::Request& request) { return Uuid::parse(request.path_parameters.at("id")); }
 
 http::Response order_response(int status, std::string_view id, int version, const OrderInput& order) {
     const ordered_json document{{"id", id}, {"version", version}, {"sku", order.sku}, {"quantity", order.quantity}};
-    http::Response response = http::Response::json(status, document.dump());
-    response.headers.set("ETag", '"' + std::to_string(version) + '"');
-    return response;
+    return http::Response::json(status, document.dump());  // the stage adds the ETag
 }
 
 /// The entity tags of If-Match that may match, or the one "*" (RFC 9110 section 13.1.1). Weak ones never match, so they are left out.

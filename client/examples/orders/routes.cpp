@@ -3,27 +3,15 @@
 #include "routes.hpp"
 
 #include <algorithm>
+#include <functional>
 
+#include "batch.hpp"
 #include "operations.hpp"
 #include "orders.hpp"
 
 namespace orders {
 
-namespace {
-
-/// {id} at the end of a path stands for one segment.
-bool matches(std::string_view pattern, std::string_view path) {
-    if (!pattern.ends_with("{id}")) {
-        return pattern == path;
-    }
-    const std::size_t folder = pattern.size() - 4;
-    return path.size() > folder && path.starts_with(pattern.substr(0, folder)) &&
-           path.find('/', folder) == std::string_view::npos;
-}
-
-}  // namespace
-
-Routes::Routes(bool demo)
+Routes::Routes(const idempotency::Stage& stage, bool demo)
     : routes_{
           {operations::list_orders, handle_list_orders},
           {operations::create_order,
@@ -33,16 +21,8 @@ Routes::Routes(bool demo)
           {operations::create_token, handle_create_token},
           {operations::create_note, handle_create_note},
       } {
-    for (Route& route : routes_) {
-        route.entry.operation.redirects = false;  // the contract of this API rolls back after every 3xx
-    }
-}
-
-const Route* Routes::match(std::string_view method, std::string_view path) const {
-    const auto found = std::ranges::find_if(routes_, [&](const Route& route) {
-        return route.entry.method == (method == "HEAD" ? "GET" : method) && matches(route.entry.path, path);
-    });
-    return found != routes_.end() ? &*found : nullptr;
+    const std::vector<Route> items = routes_;
+    routes_.push_back({operations::run_batch, std::bind_front(handle_batch, std::cref(stage), items)});
 }
 
 std::string Routes::allowed(std::string_view path) const {
@@ -51,7 +31,8 @@ std::string Routes::allowed(std::string_view path) const {
     }
     std::string methods;
     for (const char* const method : {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"}) {
-        if (match(method, path)) {
+        http::Request request{method, std::string(path), {}, {}};
+        if (std::ranges::any_of(routes_, [&](const Route& route) { return route.entry.match(request); })) {
             methods += (methods.empty() ? "" : ", ") + std::string(method);
         }
     }

@@ -19,11 +19,9 @@ struct Route {
 class Routes {
 public:
     /// @param demo the header Demo-Behaviour steers POST /api/v1/orders
-    explicit Routes(bool demo);
+    Routes(const idempotency::Stage& stage, bool demo);
 
     [[nodiscard]] const std::vector<Route>& all() const noexcept { return routes_; }
-    /// The one for a request, or null. HEAD has the response of GET.
-    [[nodiscard]] const Route* match(std::string_view method, std::string_view path) const;
     /// The methods of a path as the header Allow lists them; empty for an unknown path.
     [[nodiscard]] std::string allowed(std::string_view path) const;
 
