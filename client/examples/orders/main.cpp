@@ -12,6 +12,7 @@
 
 #include "idempotency/problem.hpp"
 #include "idempotency/adapters/prometheus.hpp"
+#include "idempotency/adapters/prometheus_pools.hpp"
 #include "server.hpp"
 
 namespace {
@@ -110,7 +111,10 @@ int serve(const Options& options) {
                            {.lock_timeout = std::chrono::milliseconds(options.lock_timeout_ms),
                             .transaction_pooler = options.transaction_pooler});
     const idempotency::Stage stage(pool, {.observer = &observer});
-    const auto metrics = [&] { return prometheus::TextSerializer().Serialize(registry.Collect()); };
+    idempotency::PrometheusPools pools;
+    pools.add("orders", pool);
+    const prometheus::TextSerializer text;
+    const auto metrics = [&] { return text.Serialize(registry.Collect()) + text.Serialize(pools.Collect()); };
     const orders::Service service{stage,           authenticate_by(pool),     orders::Routes(stage, options.demo),  metrics,
                                   options.threads, contents_of(options.shop), [&] { return accounts(pool); }};
     auto* const serve_it = options.http == "beast" ? orders::serve_with_beast : orders::serve_with_httplib;
