@@ -81,6 +81,11 @@ add_executable(plugin_host EXCLUDE_FROM_ALL faults/plugin_host.cpp)
 target_link_libraries(plugin_host PRIVATE ${CMAKE_DL_LIBS} Threads::Threads)
 add_dependencies(plugin_host plugin)
 
+# make check-alerts
+idempotency_require_library(prometheus-cpp prometheus-cpp::core prometheus-cpp-core)
+add_executable(scraped_service operations/alerts/scraped_service.cpp)
+target_link_libraries(scraped_service PRIVATE idempotency prometheus-cpp::core)
+
 # make check-anomalies
 add_test_program(extension_anomalies EXCLUDE_FROM_ALL faults/anomalies/extension_scripts.cpp faults/anomalies/extension_test.cpp)
 target_link_libraries(extension_anomalies PRIVATE GTest::gtest_main)

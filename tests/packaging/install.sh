@@ -97,6 +97,7 @@ missing_in_the_man_page() {
     grep -qE -e "^\.BI? $word( |$)" "$work/root/usr/share/man/man1/pg_idempotency.1" || echo "$word"
   done
 }
+alert_rules() { diff -r client/prometheus "$work/root/usr/share/idempotency/prometheus"; }
 migrations() {
   local installed=$work/root/usr/share/idempotency
   diff -r migrations "$installed/migrations" && diff -r -x extension -x release.sh sql "$installed/sql" &&
@@ -151,6 +152,7 @@ test_that no_header_of_the_application_is_taken_for_ours headers_beside_namesake
 test_that the_license cmp LICENSE "$work/root/usr/share/doc/idempotency/LICENSE"
 test_that tools_and_their_man_pages tools
 test_that migrations_and_their_script migrations
+test_that rules_for_prometheus alert_rules
 test_that pg_idempotency_is_migrate command_works "$work/root/usr"
 test_that pg_idempotency_is_migrate_under_another_prefix command_under_another_prefix
 test_that its_man_page_has_all_verbs_and_options finds_nothing missing_in_the_man_page

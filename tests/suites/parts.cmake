@@ -58,6 +58,10 @@ suite(slow_server.stage SECONDS 93 BUILDS extension stage_service idempotency_pr
 # catalogs do not grow with the schema.
 suite(cost SECONDS 86 BUILDS extension bench_service INSTALLS @services @adapters RUNS tests/bench/cost.py)
 
+# The rules for Prometheus fire on the real metrics of the adapter and of the SQL exporter.
+suite(alerts SECONDS 20 BUILDS extension scraped_service INSTALLS @pytest @prometheus
+  RUNS ${pytest} tests/operations/alerts)
+
 # The installation works in each locale.
 suite(operations.locale SECONDS 24 BUILDS extension INSTALLS @pytest
   RUNS ${pytest} tests/operations/locale_test.py)
