@@ -18,8 +18,13 @@ public:
     virtual void begin() = 0;
     /// Rolls back any open transaction, and gives the connection back to its pool. It can be called at any time.
     virtual void end() noexcept = 0;
+    /// Runs a statement in the open transaction, or queues it to be sent with the next one.
     virtual void command(Command command) = 0;
+    /// Runs a statement after those that are queued, and also commits if Query::commits is set.
+    /// @return the first row, or no values if the result has no row
     [[nodiscard]] virtual Values query(Query query) = 0;
+    /// Sends the queued statements, and commits.
+    /// @throws Error 25P02 if PostgreSQL replies with the tag ROLLBACK, as it does after a failed statement
     virtual void commit() = 0;
     /// Runs the handler.
     /// @return the result of Exchange::handled

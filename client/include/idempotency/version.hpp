@@ -6,9 +6,13 @@
 #include "idempotency/core/export.hpp"
 
 // NOLINTBEGIN(*-macro-to-enum): programs test them with #if
+/// The first number of IDEMPOTENCY_VERSION, for use in #if.
 #define IDEMPOTENCY_VERSION_MAJOR 2
+/// The second number. Each minor release has its own SONAME.
 #define IDEMPOTENCY_VERSION_MINOR 1
+/// The third number. Releases that differ only here share their SONAME.
 #define IDEMPOTENCY_VERSION_PATCH 0
+/// The version of these headers. library_version() returns that of the library.
 #define IDEMPOTENCY_VERSION "2.1.0"
 // NOLINTEND(*-macro-to-enum)
 

@@ -300,6 +300,7 @@ export function mikroOrmOptions<Own extends object = object>(
  */
 export function connectPrisma<Prisma extends object>(prisma: Prisma, pool: object): Prisma;
 
+/** The options of protect() and idempotency(). The option routes overrides some for each route. */
 export interface Options {
   /**
    * Returns the id of the user who sends the request. It must never change, as an email address
@@ -425,6 +426,7 @@ export type RuleFunction = (
   context?: any,
 ) => Rules | undefined | Promise<Rules | undefined>;
 
+/** How one route is protected. The option routes assigns rules to paths, or computes them. */
 export interface Rules {
   /**
    * With true, the key, the effect and the response commit in one transaction. With false, the
@@ -542,7 +544,9 @@ export type Id = string | number | bigint | IdObject | false | null | undefined;
  */
 export type IdObject = { toHexString(): string };
 
+/** One thing that happened to a request, as the option onEvent gets it for logs and metrics. */
 export interface Event {
+  /** What has happened. docs/operating.md explains each value. Alert on "failed". */
   event:
     | 'started'
     | 'replayed'
@@ -552,6 +556,7 @@ export interface Event {
     | 'retried'
     | 'in_doubt'
     | 'failed';
+  /** The operation's name, from the option action, or else the method and path. */
   action: string;
   /** The response's HTTP status. It is missing for an error after the response, as in a hook. */
   status?: number;
@@ -561,6 +566,7 @@ export interface Event {
    * key was settled or lost while the handler was running, or else the reason.
    */
   detail?: string;
+  /** The exception behind the event, if there is one. It can contain values of the request. */
   error?: Error;
 }
 

@@ -16,9 +16,12 @@ from pg_idempotency._base.installation import SCHEMA, script, showing_warnings
 
 
 class IdempotencyConfig(AppConfig):  # type: ignore[misc]
+    """Django loads this class when INSTALLED_APPS has "pg_idempotency"."""
+
     name = "pg_idempotency"
 
     def ready(self) -> None:
+        """Arranges the installation for the next migrate, and does not touch the database."""
         pre_migrate.connect(_install, sender=self)
 
 
