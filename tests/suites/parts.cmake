@@ -35,6 +35,8 @@ suite(http_servers SECONDS 77 BUILDS extension installed orders_server INSTALLS 
   RUNS ${pytest} tests/docs/http_servers_test.py)
 suite(http_servers.payments SECONDS 20 BUILDS extension installed orders_server INSTALLS @pytest @adapters
   RUNS ${pytest} tests/docs/payments_test.py)
+suite(http_servers.poco SECONDS 15 BUILDS extension installed orders_server INSTALLS @pytest @adapters
+  RUNS ${pytest} tests/docs/stage_on_poco_test.py)
 suite(http_servers.temporaries SECONDS 12 BUILDS extension installed orders_server INSTALLS @pytest @adapters
   RUNS ${pytest} tests/unit/temporaries_test.py)
 

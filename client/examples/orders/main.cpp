@@ -115,8 +115,9 @@ int serve(const Options& options) {
     pools.add("orders", pool);
     const prometheus::TextSerializer text;
     const auto metrics = [&] { return text.Serialize(registry.Collect()) + text.Serialize(pools.Collect()); };
-    const orders::Service service{stage,           authenticate_by(pool),     orders::Routes(stage, options.demo),  metrics,
-                                  options.threads, contents_of(options.shop), [&] { return accounts(pool); }};
+    const orders::Service service{
+        stage,           authenticate_by(pool),     orders::Routes(stage, options.demo), metrics,
+        options.threads, contents_of(options.shop), [&] { return accounts(pool); }};
     auto* const serve_it = options.http == "beast" ? orders::serve_with_beast : orders::serve_with_httplib;
     serve_it(service, host, port,
              [&name = host](int bound) { std::cout << "listening on http://" << name << ':' << bound << std::endl; });

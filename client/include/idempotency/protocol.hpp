@@ -52,12 +52,12 @@ namespace idempotency::protocol {
 /// Another request with this key is running in this process. Wait for Exchange::on_turn without holding a connection,
 /// but no longer than `until`.
 struct Wait {
-    Clock::time_point until;
+    Clock::time_point until;  ///< call done() then, even if the turn has not come
 };
 
 /// Roll back the transaction that is open, pause, and begin a new one.
 struct Begin {
-    std::chrono::microseconds pause{0};
+    std::chrono::microseconds pause{0};  ///< 0 before the first attempt
 };
 
 /// Commit the transaction. After a failed statement, PostgreSQL replies with the tag ROLLBACK and no error. In that
@@ -92,13 +92,18 @@ public:
     /// If the operation or the request is an lvalue, the exchange refers to it, so it must outlive the exchange. The
     /// exchange owns an argument that is a temporary or was moved in.
     Exchange(const Service& service, const Operation& operation, const http::Request& request);
+    /// Owns the request.
     Exchange(const Service& service, const Operation& operation, http::Request&& request);
+    /// Owns the operation.
     Exchange(const Service& service, Operation&& operation, const http::Request& request);
+    /// Owns both.
     Exchange(const Service& service, Operation&& operation, http::Request&& request);
+    /// The other exchange can then only be destroyed.
     Exchange(Exchange&&) noexcept;
     Exchange(const Exchange&) = delete;
     Exchange& operator=(const Exchange&) = delete;
     Exchange& operator=(Exchange&&) = delete;
+    /// Gives the turn to the next request with this key, if the exchange has not responded yet.
     ~Exchange();
 
     /// @param sender the result of your authentication. For a step, pass actor().

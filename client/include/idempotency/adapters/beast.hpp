@@ -33,7 +33,8 @@ public:
 
     /// Like handle(), if the request matches the route. The handler then gets http::Request::path_parameters.
     /// @return nothing if it does not match, so try your next route
-    [[nodiscard]] std::optional<Response> try_route(const Route& route, const Handler& handler, const Request& request) const {
+    [[nodiscard]] std::optional<Response> try_route(const Route& route, const Handler& handler,
+                                                    const Request& request) const {
         http::Request head{std::string(request.method_string()), std::string(request.target()), {}, {}};
         if (!route.match(head)) {
             return std::nullopt;
@@ -47,7 +48,8 @@ public:
     }
 
 private:
-    [[nodiscard]] Response respond(const Operation& operation, const Handler& handler, const Request& request, http::PathParameters parameters) const {
+    [[nodiscard]] Response respond(const Operation& operation, const Handler& handler, const Request& request,
+                                   http::PathParameters parameters) const {
         // Beast does not unpack it. Nothing is stored, so the client can send it again in another form, with the same key.
         if (const auto encoding = request.find("Content-Encoding");
             encoding != request.end() && encoding->value() != "identity") {
