@@ -86,7 +86,7 @@ if want threads; then
   # ours is judged all the same.
   echo 'called_from_lib:libcpp-httplib.so' >"$work/suppressions"
   export TSAN_OPTIONS=suppressions=$work/suppressions
-  test_that 'pool, stage and concurrency, threads' "$build/tsan/tests/integration_tests" --gtest_filter='Pool*:OwnSource*:SilentHost*:FailedLogin*:ConnectionLi*:ReadOnlySession*:WaitingCaller*:InProgress*:Steps.Of*:AtMostOnce*'
+  test_that 'pool, stage and concurrency, threads' "$build/tsan/tests/integration_tests" --gtest_filter='Pool*:OwnSource*:SilentHost*:FailedLogin*:ConnectionLi*:ReadOnlySession*:WaitingCaller*:InProgress*:Steps.Of*:AtMostOnce*:Batches.*'
   test_that 'conformance, threads' env BUILD="$build/tsan" tests/conformance/run.sh cpp
   test_that 'adapters, threads' env BUILD="$build/tsan" tests/conformance/run.sh adapters
   test_that 'verify, threads' env BUILD="$build/tsan" tests/tools/verify/run.sh
