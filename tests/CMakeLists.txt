@@ -9,7 +9,7 @@ add_compile_options($<$<CXX_COMPILER_ID:GNU>:-Wno-subobject-linkage>)
 
 # Shared by all of them, with the headers that take longest to read.
 add_library(test_support STATIC support/orders_fixture.cpp support/proxy.cpp support/test_database.cpp)
-target_include_directories(test_support PUBLIC support ../client)
+target_include_directories(test_support PUBLIC support ../client ../client/src)
 target_compile_definitions(test_support PUBLIC SOURCE_FOLDER="${CMAKE_CURRENT_SOURCE_DIR}/.." BUILD_FOLDER="${CMAKE_BINARY_DIR}")
 target_link_libraries(test_support PUBLIC idempotency httplib::httplib nlohmann_json::nlohmann_json PostgreSQL::PostgreSQL
   OpenSSL::Crypto GTest::gmock Threads::Threads)

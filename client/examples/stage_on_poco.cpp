@@ -8,6 +8,7 @@
 #include <Poco/Net/HTTPServerResponse.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstddef>
 #include <istream>
 #include <string>
@@ -70,7 +71,8 @@ private:
                 continue;
             }
             if (!read_body(from, route.operation.body_limit, request.body)) {
-                return shop_.stage.refuse(request, {400, "bad_request", "The body has broken off."});
+                return shop_.stage.refuse(request,
+                                          {400, "bad_request", "Send the whole body, with its Content-Length."});
             }
             return shop_.stage.handle(route.operation, authenticate, request, handler);
         }
@@ -78,16 +80,11 @@ private:
     }
 
     /// Stops reading above the limit, where the stage responds with a 413.
-    /// @return false if the body has broken off, which must not spend the key
+    /// @return false if the body has broken off, which must not spend the key. POCO cannot tell that for a chunked one.
     static bool read_body(net::HTTPServerRequest& from, std::size_t limit, std::string& body) {
-        if (!from.hasContentLength() && !from.getChunkedTransferEncoding()) {
-            return true;  // there is none, but POCO would wait for the end of the connection
-        }
-        std::istream& stream = from.stream();
-        for (char byte = 0; body.size() <= limit && stream.get(byte);) {
-            body += byte;
-        }
-        return body.size() > limit || (!stream.bad() && std::cmp_greater_equal(body.size(), from.getContentLength64()));
+        const std::size_t length = from.hasContentLength() ? static_cast<std::size_t>(from.getContentLength64()) : 0;
+        body.resize(std::min(length, limit + 1));
+        return !from.getChunkedTransferEncoding() && from.stream().read(body.data(), std::ssize(body)).good();
     }
 
     const Shop& shop_;

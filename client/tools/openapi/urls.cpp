@@ -5,6 +5,8 @@
 #include <format>
 #include <optional>
 
+#include "core/text.hpp"
+
 namespace openapi {
 namespace {
 
@@ -15,12 +17,8 @@ namespace {
 }
 
 /// Fills in each {name} of a URL.
-std::string filled_in(std::string url, const std::string& name, const std::string& value) {
-    const std::string placeholder = std::format("{{{}}}", name);
-    for (auto at = url.find(placeholder); at != std::string::npos; at = url.find(placeholder, at + value.size())) {
-        url.replace(at, placeholder.size(), value);
-    }
-    return url;
+std::string filled_in(const std::string& url, const std::string& name, const std::string& value) {
+    return idempotency::with_each_replaced(url, std::format("{{{}}}", name), value);
 }
 
 /// The path of a server's URL, with the defaults of its variables and without a final slash.
