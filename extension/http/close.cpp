@@ -164,35 +164,49 @@ public:
                                     std::ranges::any_of(sqlstates, is_temporary) && !given.has_effect && !has_written();
             return store(given);
         }
-        if (std::ranges::any_of(sqlstates, is_conflict)) {
-            return {"again"};
+        if (const std::optional<Next> next = unless_ready_to_store(given, sqlstates)) {
+            return *next;
         }
-        if (given.status / 100 == 3) {
-            require_no_effect(given.status);
-        }
-        if (!given.may_be_final() || response_.boolean("temporary")) {
-            return {"send"};
-        }
-        if (claim_.boolean("is_form") && !given.is_declared_final) {
-            return {"send"};  // do not store the error, because the corrected form comes with the same key
-        }
-        if (std::ranges::any_of(sqlstates, is_temporary)) {
-            return {"send"};  // a later retry can succeed
-        }
-        if (!is_undone_) {
-            return {"undo"};
-        }
-        require_undone();
         return has_missed_step() ? Next{"send"} : store(given);
     }
 
+    /// @param result has a 4xx if the step refuses its request
     [[nodiscard]] Next after_step(const HandlerResponse& result) const {
-        require_effect();
+        if (result.succeeds()) {
+            require_effect();
+        } else if (const std::optional<Next> next = unless_ready_to_store(result, response_.strings("sqlstates"))) {
+            return *next;
+        }
         const std::optional<HttpResponse> refusal = bind_request();
         return refusal ? with_response("send", *refusal) : store(result);
     }
 
 private:
+    /// @return nothing if this error is final, and its effect has been rolled back
+    [[nodiscard]] std::optional<Next> unless_ready_to_store(const HandlerResponse& given,
+                                                            const std::vector<std::string_view>& sqlstates) const {
+        if (std::ranges::any_of(sqlstates, is_conflict)) {
+            return Next{"again"};
+        }
+        if (given.status / 100 == 3) {
+            require_no_effect(given.status);
+        }
+        if (!given.may_be_final() || response_.boolean("temporary")) {
+            return Next{"send"};
+        }
+        if (claim_.boolean("is_form") && !given.is_declared_final) {
+            return Next{"send"};  // do not store the error, because the corrected form comes with the same key
+        }
+        if (std::ranges::any_of(sqlstates, is_temporary)) {
+            return Next{"send"};  // a later retry can succeed
+        }
+        if (!is_undone_) {
+            return Next{"undo"};
+        }
+        require_undone();
+        return std::nullopt;
+    }
+
     [[nodiscard]] Next store(const HandlerResponse& given) const {
         // form_success() asks whether the handler has written, so it has to run before end_request() writes the row.
         const std::optional<labels::FormSuccess> form = form_success(given);
@@ -325,8 +339,8 @@ Next close(FunctionCallInfo fcinfo) {
         }
     }
     const bool is_step = claim.string("step_key").has_value();
-    const HandlerResponse given =
-        is_step ? step_result(response, arguments) : handler_response(claim, response, arguments);
+    const HandlerResponse given = is_step && !response.boolean("final") ? step_result(response, arguments)
+                                                                        : handler_response(claim, response, arguments);
     const Closing closing(fcinfo->flinfo->fn_oid, claim, response);
     const std::optional<std::string> earlier_principal = app_principal::switch_to(claim.required_uuid("principal_id"));
     Next next = is_step ? closing.after_step(given) : closing.after_handler(given);

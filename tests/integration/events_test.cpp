@@ -5,9 +5,9 @@
 
 namespace {
 
-class Events : public StageTest, public idempotency::Observer {
+class EventIds : public StageTest, public idempotency::Observer {
 protected:
-    Events() {
+    EventIds() {
         options.observer = this;
         use(pool);
     }
@@ -26,7 +26,7 @@ protected:
     std::vector<std::string> requests;
 };
 
-TEST_F(Events, NameThePrincipalTheKeyAndTheCorrelationId) {
+TEST_F(EventIds, NameThePrincipalTheKeyAndTheCorrelationId) {
     const std::string key = idempotency::Uuid::v7().to_string();
     const std::string ids = actor.principal_id.value().to_string() + ' ' + key;
     send_as("first", key, creating());
@@ -35,7 +35,7 @@ TEST_F(Events, NameThePrincipalTheKeyAndTheCorrelationId) {
     EXPECT_EQ(effects(), 1);
 }
 
-TEST_F(Events, OfAnAnonymousRequestHaveOnlyItsCorrelationId) {
+TEST_F(EventIds, OfAnAnonymousRequestHaveOnlyItsCorrelationId) {
     actor = {};
     send_as("only", "", [](const Request&, Context&) -> Response { throw std::runtime_error("a fault"); });
     EXPECT_THAT(requests, testing::ElementsAre("nobody  only"));

@@ -120,20 +120,32 @@ TEST_P(StepRefusals, AreNotStoredAfterATemporaryError) {
 
 TEST_P(StepRefusals, ThatAreTemporaryLetTheRetryRun) {
     operation.temporary_statuses = {404};
-    for (const Problem& problem : std::vector<Problem>{
-             {429, "busy", ""}, {503, "down", ""}, {404, "not_yet", ""}, {409, "request_in_progress", ""}}) {
+    for (const Problem& problem : std::vector<Problem>{{408, "slow", ""},
+                                                       {429, "busy", ""},
+                                                       {503, "down", ""},
+                                                       {404, "not_yet", ""},
+                                                       {409, "request_in_progress", ""}}) {
         EXPECT_EQ(code(send(made, refusing(problem))), problem.code);
     }
     EXPECT_EQ(send(made, accepting()).status, 201);
     EXPECT_EQ(notes(), "charged,reserved");
 }
 
-TEST_P(StepRefusals, CannotComeFromTheResultOfAStep) {
-    const Handler echoing = [](const Request& sent, Context& context) {
-        return Response::json(201, context.step("echo", [&](Transaction&) { return sent.body; }));
+TEST_P(StepRefusals, StillStopARetryAfterTheirBodyWasRemoved) {
+    const Handler dying = [&](const Request& sent, Context& context) {
+        EXPECT_THROW(refusing({409, "wrong_state", ""})(sent, context), Problem);
+        return Response{500, {}, {}};
     };
-    EXPECT_EQ(send(request(new_key(), R"({"a": 1, "idempotency\u005frefusal": {}})"), echoing).status, 500);
-    EXPECT_EQ(keys(), 0);
+    send(made, dying);
+    database.value("SELECT idempotency_remove_secrets('invoices.create%')");
+    EXPECT_EQ(send(made, accepting()).status, 409);
+    EXPECT_EQ(effects(), 0);
+}
+
+// A library that knows no refusals, such as that of 2.0, goes on with the handler only after a step with status 200.
+TEST_P(StepRefusals, AreStoredWithTheirStatus) {
+    send(made, refusing({409, "wrong_state", ""}));
+    EXPECT_EQ(database.value("SELECT abs(response_status) FROM idempotency_keys WHERE action LIKE '% reserve'"), "409");
 }
 
 }  // namespace

@@ -12,7 +12,7 @@ protected:
                            {"errors", json::array({error})}};
         Driven& driven = started();
         driven.begins();
-        EXPECT_EQ(driven.says("respond", 400, headers, in_hex(problem.dump())), "respond 400");
+        EXPECT_EQ(driven.says("send", 400, headers, in_hex(problem.dump())), "respond 400");
     }
 };
 
@@ -37,7 +37,7 @@ TEST_F(Advice, UnknownPrincipalNamesTheOptionOnce) {
     for (int count = 0; count < 2; ++count) {
         Driven& driven = started();
         driven.begins();
-        driven.says("respond", 401, json::object(), in_hex(R"({"code": "unknown_principal"})"));
+        driven.says("send", 401, json::object(), in_hex(R"({"code": "unknown_principal"})"));
     }
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("create_principals")));
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr(R"("Own".principals)")));
@@ -45,12 +45,17 @@ TEST_F(Advice, UnknownPrincipalNamesTheOptionOnce) {
 
 TEST_F(Advice, IgnoredKeyOfAWriteWarnsOnce) {
     operation.keyed = false;
+    const auto serve = [this] {
+        Driven& driven = started();
+        driven.begins();
+        driven.handles(200);
+    };
     request.method = "GET";
-    started();
+    serve();
     EXPECT_THAT(log.warnings, ElementsAre());
     request.method = "POST";
-    started();
-    started();
+    serve();
+    serve();
     EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("Operation::keyed")));
 }
 

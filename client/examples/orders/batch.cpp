@@ -13,11 +13,12 @@ namespace {
 constexpr std::size_t most_items = 100;
 
 /// @throws nlohmann::json::exception if the body is not a list of items
-std::vector<http::Request> items_in(const http::Request& batch, const std::string& correlation_id) {
+std::vector<http::Request> items_in(const http::Request& batch, const std::string& key_header,
+                                    const std::string& correlation_id) {
     std::vector<http::Request> requests;
     for (const auto& item : nlohmann::json::parse(batch.body).get<std::vector<nlohmann::json>>()) {
         http::Request request{item.at("method"), item.at("path"), {}, item.contains("body") ? item["body"].dump() : ""};
-        request.headers.set("Idempotency-Key", item.at("key"));
+        request.headers.set(key_header, item.at("key"));
         request.headers.set("Content-Type", "application/json");
         request.headers.set("Correlation-Id", correlation_id);
         if (item.contains("if_match")) {
@@ -46,7 +47,7 @@ http::Response handle_batch(const idempotency::Stage& stage, const std::vector<R
                             const http::Request& request, Context& context) {
     std::vector<http::Request> items;
     try {
-        items = items_in(request, context.correlation_id());
+        items = items_in(request, stage.header(), context.correlation_id());
     } catch (const nlohmann::json::exception&) {
         return context.invalid("#", "Must be an array of objects, each with the texts key, method and path.");
     }

@@ -78,8 +78,7 @@ struct Operation {
 // - redirects: with libpqxx and Drogon, a redirect is always a success.
 // - allows_query and binary: libpqxx allows any query string and any body.
 // - temporary_statuses: with own commits, listing 500 also lets a retry run after an exception, which repeats the
-// writes
-//   before that exception.
+//   writes before that exception.
 
 /// An operation with its method and path. idempotency-openapi generates routes from the description of your API.
 struct IDEMPOTENCY_EXPORT Route {

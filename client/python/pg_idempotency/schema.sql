@@ -3085,7 +3085,7 @@ BEGIN
     resource_id := response ->> 'resource_id';
   END IF;
 
-  IF opened ? 'step_key' THEN
+  IF opened ? 'step_key' AND NOT response @> '{"final": true}' THEN
     status := 200;
     given := '{}';
   ELSE
@@ -3144,7 +3144,8 @@ BEGIN
       MESSAGE = 'the handler reports a success, but its effect was rolled back',
       DETAIL = 'A statement of the handler has failed outside of a savepoint of its own.',
       HINT = 'Respond with an error, or run that statement in a savepoint.';
-  ELSIF opened ? 'step_key' THEN
+  END IF;
+  IF opened ? 'step_key' THEN -- its result, or its refusal
     IF @extschema@.idempotency_place(principal, id) IS NULL THEN
       -- The key's row is gone, because the step has deleted its principal. A step must not do that,
       -- so this call raises IK003.
@@ -3158,7 +3159,7 @@ BEGIN
       END IF;
       RETURN @extschema@.idempotency_with_response('send', refusal);
     END IF;
-  ELSIF opened ?| '{is_form,existing_handler}' AND NOT opened ? 'has_steps' THEN
+  ELSIF opened ?| '{is_form,existing_handler}' AND NOT opened ? 'has_steps' AND status < 400 THEN
     is_page := status >= 300 OR @extschema@.idempotency_is_page(given);
     -- GraphQL, for one, reports an error with a 200.
     reports_failure :=
@@ -3248,7 +3249,8 @@ BEGIN
     FROM unnest(ARRAY['incomplete', 'marked', 'single_commit']) AS name
     WHERE response -> name = 'true';
   END IF;
-  IF NOT claim ? 'step_key' AND response ->> 'status' IS NULL THEN
+  IF (NOT claim ? 'step_key' OR response @> '{"final": true}') AND response ->> 'status' IS NULL
+  THEN
     PERFORM @extschema@.idempotency_miss_member('response', 'status');
   ELSIF NOT @extschema@.idempotency_is_uuid(response ->> 'resource_id') THEN
     PERFORM @extschema@.idempotency_refuse_member('response', 'resource_id', 'a UUID');

@@ -117,11 +117,7 @@ std::optional<Problem> IncomingRequest::find_key() {
     if (!requires_key && !(operation.keyed && header)) {
         // Warn only for a driver such as Stage, where it is easy to forget Operation::keyed. Our other drivers honour
         // keys by default, so they ignore a key only on purpose.
-        if (header && service->options.transaction_without_key && !is_safe(http.method)) {
-            warn(
-                "this operation ignores the idempotency key of a request, so its retries run again. To act on the key, "
-                "set Operation::keyed to true.");
-        }
+        ignores_key = header && service->options.transaction_without_key && !is_safe(http.method);
         return std::nullopt;
     }
     if (!actor.principal_id) {  // the request runs as if it had no key
@@ -222,10 +218,11 @@ Query IncomingRequest::close(const store::Installation& installation, const std:
         return store::close(installation, claim, response, ending);
     }
     ending.unsealed_size = response.body.size();
-    if (step) {
+    if (!step) {
+        ending.resource_id = sealing::resource_id_of(response);
+    } else if (is_success(response.status)) {  // a refusal is sealed as a response, because any library may send it
         return store::close(installation, claim, sealed_->seal_step(*step, response.body), ending);
     }
-    ending.resource_id = sealing::resource_id_of(response);
     return store::close(installation, claim, sealed_->seal(response), ending);
 }
 

@@ -4,8 +4,9 @@
 
 #include <utility>
 
+#include "core/final_status.hpp"
 #include "exchange.hpp"
-#include "store/step_refusal.hpp"
+#include "http/problem_reader.hpp"
 
 namespace idempotency::protocol {
 namespace {
@@ -84,9 +85,9 @@ std::string Exchange::result(Respond end) {
         std::rethrow_exception(own.error);
     }
     machine_->request->steps.add_done(own.name);
-    if (std::optional<Problem> refusal = store::refusal_in(end.response.body)) {
-        machine_->request->steps.add_stored_problem(refusal->status);
-        throw *std::move(refusal);
+    if (!is_success(end.response.status)) {
+        machine_->request->steps.add_stored_problem(end.response.status);
+        throw problem_in(std::move(end.response));
     }
     return std::move(end.response.body);
 }

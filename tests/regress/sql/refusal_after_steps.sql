@@ -52,4 +52,19 @@ SELECT open(4, jsonb_build_object('action', 'POST /old', 'attempt', key(4), 'mar
 SELECT finish_step(4, 'reserve'), finish_step(4, 'charge');
 SELECT refusal(4, '{"steps": ["reserve"]}'), refusal(4, '{"steps": ["reserve", "charge"]}');
 TRUNCATE idempotency_keys;
+-- A step's own refusal is stored like an error, and no library takes it for a result.
+SELECT members, refusal(6, members::jsonb, '{"step": "reserve"}')
+FROM unnest(ARRAY[
+  '{"final": true}',
+  '{"final": true, "undone": false}',
+  '{"final": true, "sqlstates": ["40001"]}',
+  '{"final": true, "sqlstates": ["57014"]}',
+  '{"final": true, "status": 429}',
+  '{"final": true, "status": null}']) AS members;
+SELECT open(6, '{"step": "reserve"}'), close('{"status": 402, "final": true, "undone": true}', '{"code": "declined"}');
+SELECT open(6, '{"step": "reserve"}');
+SELECT open(6, '{}', 'another body');
+SELECT finished_steps FROM idempotency_unfinished_requests();
+SELECT refusal(6, '{"steps": []}'), refusal(6, '{"steps": ["reserve"]}');
+TRUNCATE idempotency_keys;
 DROP FUNCTION finish_step, refusal;
