@@ -39,15 +39,6 @@ TEST_F(Batches, RunOnOneConnectionAndCommitEachItemByItself) {
     EXPECT_EQ(notes(), "created,created");
 }
 
-TEST_F(Batches, AreNotAdvisedToUseTheKeyThatTheirClientSends) {
-    const Operation unkeyed{.action = "batch"};
-    const auto sender = [this](const Request&) { return actor; };
-    EXPECT_EQ(stage->handle(unkeyed, sender, request(new_key()), batch_of({new_key()})).body, "[201]");
-    EXPECT_EQ(logged("Operation::keyed"), 0);
-    EXPECT_EQ(stage->handle(unkeyed, sender, request(new_key()), creating()).status, 201);
-    EXPECT_EQ(logged("Operation::keyed"), 1);
-}
-
 TEST_F(Batches, AsManyAsThePoolHasConnectionsAllSucceed) {
     constexpr int count = 8;
     idempotency::Pool eight(database.conninfo(), count);

@@ -45,18 +45,13 @@ TEST_F(Advice, UnknownPrincipalNamesTheOptionOnce) {
 
 TEST_F(Advice, IgnoredKeyOfAWriteWarnsOnce) {
     operation.keyed = false;
-    const auto serve = [this] {
-        Driven& driven = started();
-        driven.begins();
-        driven.handles(200);
-    };
     request.method = "GET";
-    serve();
+    started();
     EXPECT_THAT(log.warnings, ElementsAre());
     request.method = "POST";
-    serve();
-    serve();
-    EXPECT_THAT(log.warnings, ElementsAre(HasSubstr("Operation::keyed")));
+    started();
+    started();
+    EXPECT_THAT(log.warnings, ElementsAre(::testing::ContainsRegex("Operation::keyed.*leave a batch")));
 }
 
 }  // namespace

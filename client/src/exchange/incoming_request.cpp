@@ -117,7 +117,11 @@ std::optional<Problem> IncomingRequest::find_key() {
     if (!requires_key && !(operation.keyed && header)) {
         // Warn only for a driver such as Stage, where it is easy to forget Operation::keyed. Our other drivers honour
         // keys by default, so they ignore a key only on purpose.
-        ignores_key = header && service->options.transaction_without_key && !is_safe(http.method);
+        if (header && service->options.transaction_without_key && !is_safe(http.method)) {
+            warn(
+                "this operation ignores the idempotency key of a request, so its retries run again. To act on the key,"
+                " set Operation::keyed to true. But leave a batch without a key if its items have their own.");
+        }
         return std::nullopt;
     }
     if (!actor.principal_id) {  // the request runs as if it had no key

@@ -117,7 +117,6 @@ struct IncomingRequest {
     Actor actor;
     /// The value of the header Idempotency-Key. It is unset if the request has no key, or if the key is ignored.
     std::optional<std::string> key;
-    bool ignores_key = false;  ///< whether a write has a key that its operation may have forgotten to use
     bool marks_first = false;  ///< whether the key is marked before the handler runs, not at its first write
     // NOLINTEND(*-non-private-member-variables-in-classes)
 
