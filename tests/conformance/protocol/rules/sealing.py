@@ -126,8 +126,14 @@ def client_gets_the_bytes_of_the_handler(t: Trial, route: str) -> None:
     first = t.post(script(write(), body=body), route)
     for response in first, t.post(ORDER, route):
         expect(response.body, body, "body")
-        expect(response.header("ETag") == '"3"', False, "the version has become an ETag")
         expect(response.header("Cache-Control") is None, False, "Cache-Control is missing")
+
+
+@rule_for_both("sealing", "existing_handler")
+def version_of_an_existing_handler_becomes_no_etag(t: Trial, route: str) -> None:
+    first = t.post(script(write(), body=b'{"version": 3}'), route)
+    for response in first, t.post(ORDER, route):
+        expect(response.header("ETag") == '"3"', False, "the version has become an ETag")
 
 
 @rule_for_both("sealing")
