@@ -120,7 +120,7 @@ public:
 ///   is not positive
 IDEMPOTENCY_EXPORT bool handle_once(pg_conn* connection, const Message& message, const std::function<void()>& callback);
 
-/// The same on a Transaction, whose deadline then covers our statements too.
+/// Like handle_once above, but in a Transaction, such as a handler's. Its deadline also covers our statements.
 IDEMPOTENCY_EXPORT bool handle_once(Transaction& transaction, const Message& message,
                                     const std::function<void()>& callback);
 
